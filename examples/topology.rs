@@ -1,6 +1,6 @@
 //! The topology description of a streams group (KIP-1331) through a push, a crash, a recovery and a
-//! deletion. Each step prints the stored topology epoch, the plugin's content, and the broker's
-//! next action.
+//! deletion. Each step prints the stored topology epoch of the committed record, the plugin's
+//! content, and what the broker does.
 //!
 //! `cargo run -p kafka-coordination-tour --bin topology`
 
@@ -8,8 +8,8 @@
 
 use kafka_coordination::topology::{
     Belief, Describe, Described, Description, Ending, Fencing, Groups, Heartbeat, InMemoryPlugin,
-    Life, Plugin, PushRequest, SetCall, StoredEpoch, StreamsGroup, TopologyConfig, TopologyEffect,
-    TopologyEpoch, TopologyManager,
+    Life, OperationId, Plugin, PushRequest, StoredEpoch, StreamsGroup, TopologyConfig,
+    TopologyEffect, TopologyEpoch, TopologyManager,
 };
 use kafka_coordination::{ErrorCode, Monotonic, SeededRandom};
 
@@ -17,21 +17,26 @@ const GROUP: &str = "word-count";
 const MEMBER: &str = "member-1";
 const DESCRIPTION: &str = "source -> count -> sink";
 
-/// The host's state: at most one streams group. Every write is committed immediately.
-#[derive(Clone, Copy)]
-struct Log(Option<StreamsGroup>);
+/// The host's state: at most one streams group.
+#[derive(Default)]
+struct Log {
+    /// With all records that are appended.
+    latest: Option<StreamsGroup>,
+    /// With the records that a crash cannot remove.
+    committed: Option<StreamsGroup>,
+}
 
 impl Groups for Log {
     fn latest(&self, _: &str) -> Option<StreamsGroup> {
-        self.0
+        self.latest
     }
 
     fn committed(&self, _: &str) -> Option<StreamsGroup> {
-        self.0
+        self.committed
     }
 
     fn has_member(&self, _: &str, member_id: &str) -> bool {
-        member_id == MEMBER && self.0.is_some_and(|group| group.life == Life::Live)
+        member_id == MEMBER && self.latest.is_some_and(|group| group.life == Life::Live)
     }
 
     fn has_offsets(&self, _: &str) -> bool {
@@ -42,6 +47,8 @@ impl Groups for Log {
 struct Broker {
     manager: TopologyManager,
     log: Log,
+    /// The operations whose writes are appended, and not yet committed.
+    uncommitted: Vec<OperationId>,
     plugin: InMemoryPlugin<&'static str>,
     leader_epoch: i32,
     random: SeededRandom,
@@ -49,11 +56,12 @@ struct Broker {
 }
 
 fn main() {
-    println!("{:<34} {:<12} {:<8} what the broker does", "what happens", "belief", "plugin");
+    println!("{:<34} {:<12} {:<8} what the broker does", "what happens", "committed", "plugin");
     println!("{}", "-".repeat(100));
     let mut broker = Broker {
         manager: new_manager(),
-        log: Log(None),
+        log: Log::default(),
+        uncommitted: Vec::new(),
         plugin: InMemoryPlugin::new(0),
         leader_epoch: 0,
         random: SeededRandom::new(0),
@@ -62,34 +70,35 @@ fn main() {
     broker.load();
 
     let epoch = TopologyEpoch::new(3);
-    broker.log = Log(Some(StreamsGroup { current: epoch, belief: Belief::NEW, life: Life::Live }));
+    broker.log.latest =
+        Some(StreamsGroup { current: epoch, belief: Belief::NEW, life: Life::Live });
     broker.observe();
-    broker.heartbeat("a member joins with topology 3");
+    broker.commit("a member joins with topology 3");
+    broker.heartbeat("its heartbeat gets a response");
     broker.push("it pushes the description");
-    let (call, _) = broker.write_barrier("the log commits the barrier");
-    broker.plugin.set(&call, DESCRIPTION);
-    broker.print_row("the plugin takes it", "");
+    broker.commit("the log commits the barrier");
 
-    broker.crash("the broker dies before it knows");
+    broker.crash("a crash loses the last record");
     broker.describe("a client describes the group");
 
     broker.heartbeat("the member's next heartbeat");
     broker.push("it pushes again");
-    let (call, groups) = broker.write_barrier("it was uncertain already");
-    broker.plugin.set(&call, DESCRIPTION);
-    broker.manager.set_ended(&call, Ending::Done, &groups, &mut broker.random, broker.now);
-    broker.execute_effects("the plugin stores it");
+    broker.commit("the barrier is still committed");
+    broker.commit("the log commits the result");
     broker.describe("a client describes the group");
 
-    if let Some(group) = &mut broker.log.0 {
+    if let Some(group) = &mut broker.log.latest {
         group.life = Life::Empty;
     }
     broker.observe();
-    broker.print_row("the member leaves", "");
+    broker.commit("the member leaves");
     broker.manager.delete_groups([GROUP], &broker.log, broker.now);
     broker.execute_effects("an operator deletes the group");
+    broker.commit("the log commits the barrier");
+    broker.commit("the log commits the result");
+    broker.commit("the log commits the tombstones");
     println!("{}", "-".repeat(100));
-    let nothing_left = broker.log.0.is_none() && broker.plugin.epoch(GROUP).is_none();
+    let nothing_left = broker.log.committed.is_none() && broker.plugin.epoch(GROUP).is_none();
     println!("nothing is left: {nothing_left}");
     assert!(nothing_left, "the group and its description are deleted");
 }
@@ -98,20 +107,25 @@ fn new_manager() -> TopologyManager {
     TopologyManager::new(TopologyConfig::default().with_plugin(Plugin::Present(Fencing::Tokens)))
 }
 
+fn stored_epoch(group: Option<StreamsGroup>) -> String {
+    match group.map(|group| group.belief.stored) {
+        None => String::from("no group"),
+        Some(StoredEpoch::None) => String::from("nothing"),
+        Some(StoredEpoch::Uncertain) => String::from("uncertain"),
+        Some(StoredEpoch::Held(epoch)) => format!("holds {}", epoch.get()),
+    }
+}
+
 impl Broker {
     /// Prints one row of the table.
     fn print_row(&self, event: &str, action: &str) {
-        let stored_epoch = match self.log.0.map(|group| group.belief.stored) {
-            None => String::from("no group"),
-            Some(StoredEpoch::None) => String::from("nothing"),
-            Some(StoredEpoch::Uncertain) => String::from("uncertain"),
-            Some(StoredEpoch::Held(epoch)) => format!("holds {}", epoch.get()),
-        };
+        let stored_epoch = stored_epoch(self.log.committed);
         let plugin_epoch = self.plugin.epoch(GROUP).map(|epoch| epoch.get().to_string());
         let plugin = plugin_epoch.as_deref().unwrap_or("-");
         println!("{event:<34} {stored_epoch:<12} {plugin:<8} {action}");
     }
 
+    /// Each load has a higher leader epoch. A single broker stores this counter before it loads.
     fn load(&mut self) {
         self.manager.loaded(self.leader_epoch, self.now).unwrap_or_else(|error| panic!("{error}"));
         self.leader_epoch += 1;
@@ -119,18 +133,20 @@ impl Broker {
     }
 
     fn observe(&mut self) {
-        self.manager.observe(GROUP, self.log.0.as_ref());
+        self.manager.observe(GROUP, self.log.latest.as_ref());
     }
 
-    /// Simulates a crash: a new manager loads the state from the log.
+    /// Simulates a crash: the log loses what is not committed, and a new manager loads the rest.
     fn crash(&mut self, event: &str) {
+        self.log.latest = self.log.committed;
+        self.uncommitted.clear();
         self.manager = new_manager();
         self.load();
         self.print_row(event, "loads the log again");
     }
 
     fn heartbeat(&mut self, event: &str) {
-        let group = self.log.0;
+        let group = self.log.committed;
         let heartbeat = Heartbeat {
             group_id: GROUP,
             version: 1,
@@ -156,25 +172,17 @@ impl Broker {
             description: Description::WellFormed,
         };
         self.manager.push(&request, &self.log, &mut self.random, self.now);
-        self.print_row(event, "checks it, and writes the barrier first");
+        self.execute_effects(event);
     }
 
-    /// Executes effects, including the barrier (the record that marks the stored topology epoch as
-    /// uncertain), up to the plugin's `set` call. Returns that call without making it.
-    fn write_barrier(&mut self, event: &str) -> (SetCall, Log) {
-        let mut event = event;
-        loop {
-            match self.manager.poll_effect() {
-                Some(TopologyEffect::Set { call, .. }) => {
-                    self.print_row(event, "calls the plugin: set 3");
-                    return (call, self.log);
-                }
-                Some(effect) => {
-                    self.execute_effect(event, effect);
-                    event = "";
-                }
-                None => panic!("the push ends in a call"),
-            }
+    /// The high watermark reaches the end of the log. Only now may the writes be reported: the
+    /// manager then calls the plugin, which no crash can undo.
+    fn commit(&mut self, event: &str) {
+        self.log.committed = self.log.latest;
+        self.print_row(event, "");
+        for operation in core::mem::take(&mut self.uncommitted) {
+            self.manager.written(operation, Ok(()), &self.log, &mut self.random, self.now);
+            self.execute_effects("");
         }
     }
 
@@ -188,29 +196,29 @@ impl Broker {
     }
 
     fn execute_effect(&mut self, event: &str, effect: TopologyEffect) {
+        let ending = |is_done| if is_done { Ending::Done } else { Ending::Failed(None) };
         match effect {
             TopologyEffect::Write { operation, beliefs, .. } => {
-                if let (Some(group), Some(write)) = (&mut self.log.0, beliefs.first()) {
+                if let (Some(group), [write]) = (&mut self.log.latest, beliefs.as_slice()) {
                     group.belief = write.belief;
                 }
                 self.observe();
-                self.print_row(event, "commits a record with this epoch");
-                self.manager.written(operation, Ok(()), &self.log, &mut self.random, self.now);
+                self.uncommitted.push(operation);
+                self.print_row(event, &format!("appends \"{}\"", stored_epoch(self.log.latest)));
             }
             TopologyEffect::AwaitCommit { operation } => {
-                self.manager.written(operation, Ok(()), &self.log, &mut self.random, self.now);
+                self.uncommitted.push(operation);
+                self.print_row(event, "waits until all records are committed");
+            }
+            TopologyEffect::Set { call, .. } => {
+                let ending = ending(self.plugin.set(&call, DESCRIPTION));
+                self.print_row(event, "calls the plugin: set");
+                self.manager.set_ended(&call, ending, &self.log, &mut self.random, self.now);
             }
             TopologyEffect::Delete(call) => {
+                let ending = ending(self.plugin.delete(&call));
                 self.print_row(event, "calls the plugin: delete");
-                self.plugin.delete(&call);
-                self.print_row("the plugin deletes it", "");
-                self.manager.delete_ended(
-                    &call,
-                    Ending::Done,
-                    &self.log,
-                    &mut self.random,
-                    self.now,
-                );
+                self.manager.delete_ended(&call, ending, &self.log, &mut self.random, self.now);
             }
             TopologyEffect::AnswerPush { result, .. } => {
                 self.print_row(
@@ -219,10 +227,10 @@ impl Broker {
                 );
             }
             TopologyEffect::DeleteGroups { .. } => {
-                if self.manager.may_remove(GROUP, self.log.0.as_ref()) {
-                    self.log = Log(None);
+                if self.manager.may_remove(GROUP, self.log.latest.as_ref()) {
+                    self.log.latest = None;
                     self.observe();
-                    self.print_row(event, "writes the tombstones, and responds");
+                    self.print_row(event, "appends the tombstones");
                 }
             }
             other => panic!("nothing here leads to {other:?}"),
@@ -233,8 +241,8 @@ impl Broker {
         let described = Described {
             is_requested: true,
             error: ErrorCode::None,
-            current: self.log.0.and_then(|group| group.current),
-            stored: self.log.0.map(|group| group.belief.stored),
+            current: self.log.committed.and_then(|group| group.current),
+            stored: self.log.committed.map(|group| group.belief.stored),
         };
         let response = match self.manager.describe(&described) {
             Describe::Answer(status) => status.name().to_owned(),

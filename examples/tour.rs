@@ -189,11 +189,12 @@ fn group(image: &mut ClusterImage) -> Result<Rows> {
 fn topology() -> Result<Rows> {
     use kafka_coordination::topology::*;
     let epoch = TopologyEpoch::new(3).ok_or("a negative epoch")?;
-    // The group's record in the log, which survives a crash.
+    // The group's committed record, which survives a crash.
     let mut record = StreamsGroup { current: Some(epoch), belief: Belief::NEW, life: Life::Live };
     let mut push = |reaches_plugin: bool| {
         if let Mark::Write(barrier) = mark(Some(&record), Caller::Push) {
-            record.belief = barrier; // committed before the plugin is called
+            // A host appends this record, and calls the plugin only when it is committed.
+            record.belief = barrier;
         }
         if reaches_plugin {
             record.belief = after_set(record.belief, epoch); // the plugin has stored it

@@ -277,6 +277,18 @@ fn the_readme_shows_the_output_of_the_tour() {
     assert_eq!(tour::story().unwrap(), shown);
 }
 
+/// The tests of each module run the file, so they run the code that a reader copies.
+#[test]
+fn the_guides_show_the_code_that_the_tests_run() {
+    let read = |path| fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap();
+    for module in ["producer", "fetch", "topology"] {
+        let page = read(format!("docs/modules/{module}.md"));
+        let blocks = page.split("```rust\n").skip(1).filter_map(|it| it.split("```").next());
+        let code = read(format!("tests/{module}/guide/host.rs"));
+        assert_eq!(blocks.collect::<Vec<_>>(), [code], "{module}");
+    }
+}
+
 #[test]
 fn ungated_std_is_detected() {
     assert_eq!(ungated_std("use core::fmt;\nuse std::fs;\n"), [2]);

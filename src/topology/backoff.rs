@@ -9,6 +9,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use super::config::BackoffConfig;
+use crate::heap;
 use crate::random::Random;
 use crate::time::Monotonic;
 
@@ -160,16 +161,17 @@ impl Backoff {
         self.windows.insert(group_id.into(), first);
     }
 
-    /// Removes the group's window if the window is for exactly this epoch. O(1).
+    /// Removes the group's window if the window is for exactly this epoch. Amortised O(1).
     pub fn clear(&mut self, group_id: &str, epoch: i32) {
         if self.get(group_id).is_some_and(|window| window.epoch == epoch) {
-            self.windows.remove(group_id);
+            self.clear_group(group_id);
         }
     }
 
-    /// Removes the window of a group. O(1).
+    /// Removes the window of a group. Amortised O(1).
     pub fn clear_group(&mut self, group_id: &str) {
         self.windows.remove(group_id);
+        heap::trim(&mut self.windows);
     }
 
     /// Removes all windows, and frees their memory.

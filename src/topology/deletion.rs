@@ -235,6 +235,7 @@ impl TopologyManager {
                 let mut called_groups = Vec::with_capacity(barriers.len());
                 for barrier in barriers {
                     let group_id = barrier.group_id().clone();
+                    self.check_barrier(&group_id, groups, now);
                     let token = self.register_call(id, called_groups.len(), now);
                     self.emit(TopologyEffect::Delete(barrier.committed().delete(token)));
                     called_groups

@@ -3,7 +3,6 @@
 use alloc::vec::Vec;
 
 use super::manager::TopologyManager;
-use super::mistakes::Call;
 use super::operation::{
     DeleteProgress, Deletion, DeletionStep, Operation, OperationId, OperationKind, PushStep,
     TopologyEffect,
@@ -41,8 +40,7 @@ impl TopologyManager {
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) {
-        self.host_calls.made(Call::HandleTimeout);
-        self.check_host_calls(now);
+        self.check_host_calls_in_timeout(now);
         let mut has_timed_out = false;
         while let Some(token) = self.calls.first_timed_out(now) {
             debug!(token = token.number(), "topology description plugin call timed out");

@@ -19,7 +19,8 @@ use super::operation::{
 use super::plugin::{PendingCall, PendingCalls, Token};
 use super::state::TopologyCounters;
 use super::stored_epoch::StreamsGroup;
-use crate::events::{CallCheck, trace};
+use crate::events::{CallCheck, WarningInterval, trace};
+use crate::heap;
 use crate::time::Monotonic;
 
 /// Keeps the records of one shard's streams groups in sync with the plugin. Kafka:
@@ -60,6 +61,7 @@ pub struct TopologyManager {
     pub(super) counters: TopologyCounters,
     pub(super) effects: VecDeque<TopologyEffect>,
     pub(super) host_calls: CallCheck<Call>,
+    pub(super) barrier_warning: WarningInterval,
 }
 
 /// The reason why a shard was not loaded. Nothing has changed.
@@ -107,6 +109,7 @@ impl TopologyManager {
             counters: TopologyCounters::default(),
             effects: VecDeque::new(),
             host_calls: CallCheck::default(),
+            barrier_warning: WarningInterval::default(),
             config,
         }
     }
@@ -221,6 +224,14 @@ impl TopologyManager {
         if self.cleanup_cycle == Some(id) {
             self.cleanup_cycle = None;
         }
+    }
+
+    /// Releases the memory of a burst, such as a cleanup of many groups. Amortised O(1).
+    pub(super) fn trim(&mut self) {
+        heap::trim(&mut self.effects);
+        heap::trim(&mut self.locks);
+        heap::trim(&mut self.unlocked_early);
+        heap::trim(&mut self.cleanup_candidates);
     }
 
     pub(super) fn emit(&mut self, effect: TopologyEffect) {

@@ -1,10 +1,12 @@
-//! Warnings of the calls that the host of a topology manager leaves out.
+//! Warnings of the calls that the host of a topology manager leaves out, or makes too early.
 //!
 //! An event has the field `host_must` if only a mistake explains it. It has the field `waits_for` if
 //! slow I/O looks the same, and is then logged only until the host has made that call once.
 
 use super::manager::TopologyManager;
 use super::operation::OperationKind;
+use super::requests::Heartbeat;
+use super::stored_epoch::{Groups, StoredEpoch};
 use crate::events::{HostCall, warn};
 use crate::time::Monotonic;
 
@@ -34,12 +36,37 @@ impl TopologyManager {
         }
     }
 
-    /// Handles a heartbeat while the manager is not active. The host has committed the heartbeat's
-    /// records, so it coordinates the shard.
-    pub(super) fn check_loaded(&mut self, now: Monotonic) {
-        let was_never_loaded = self.next_token.leader_epoch() < 0;
-        if self.config.has_plugin() && was_never_loaded && self.host_calls.is_due(now) {
+    /// Like `check_host_calls`, within `handle_timeout`: the deadline that has passed is no miss.
+    pub(super) fn check_host_calls_in_timeout(&mut self, now: Monotonic) {
+        self.host_calls.made(Call::HandleTimeout);
+        if self.host_calls.is_due(now) {
+            let missing = self.missing_call(now).filter(|call| *call != Call::HandleTimeout);
+            self.host_calls.record(missing, now).inspect(|it| it.warn());
+        }
+    }
+
+    /// Handles a heartbeat while the manager is not active.
+    pub(super) fn check_loaded(&mut self, heartbeat: &Heartbeat<'_>, now: Monotonic) {
+        // A host that still loads the shard refuses heartbeats.
+        let is_coordinator = heartbeat.error.is_none();
+        let is_missing = self.config.has_plugin() && self.next_token.leader_epoch() < 0;
+        if is_coordinator && is_missing && self.host_calls.is_due(now) {
             self.host_calls.record(Some(Call::Loaded), now).inspect(|it| it.warn());
+        }
+    }
+
+    /// Warns if the host has reported a group's barrier as committed, and its own view differs. The
+    /// group is locked, so no later record can have replaced the barrier.
+    pub(super) fn check_barrier(&mut self, group_id: &str, groups: &impl Groups, now: Monotonic) {
+        let stored = groups.committed(group_id).map(|group| group.belief.stored);
+        if stored != Some(StoredEpoch::Uncertain) && self.barrier_warning.is_due(now) {
+            warn!(
+                host_must = "call TopologyManager::written after the commit",
+                group = group_id,
+                ?stored,
+                "the host has reported a barrier as committed, but the committed state of the group \
+                 lacks it, so a crash can lose its topology description or leave it in the plugin"
+            );
         }
     }
 

@@ -60,7 +60,8 @@
 //!
 //! 1. When a shard is loaded, call [`loaded`](TopologyManager::loaded), and
 //!    [`observe`](TopologyManager::observe) for each of its streams groups. Call `observe` again
-//!    whenever a record is applied to a group.
+//!    whenever a record is applied to a group. Each load needs a higher leader epoch than all
+//!    before it, also on a single broker.
 //! 2. Pass in requests: [`push`](TopologyManager::push),
 //!    [`delete_groups`](TopologyManager::delete_groups) and
 //!    [`classic_join`](TopologyManager::classic_join). [`heartbeat`](TopologyManager::heartbeat)
@@ -69,7 +70,8 @@
 //! 3. After each call, execute the effects of [`poll_effect`](TopologyManager::poll_effect) in
 //!    their order, before anything else changes a group. Report their outcomes to
 //!    [`written`](TopologyManager::written), [`set_ended`](TopologyManager::set_ended) and
-//!    [`delete_ended`](TopologyManager::delete_ended).
+//!    [`delete_ended`](TopologyManager::delete_ended). Report a write when it is committed, not
+//!    when it is appended.
 //! 4. Put the group's stored and failed epochs ([`Belief`]) into each metadata record of the group,
 //!    whatever the record is for.
 //! 5. Check [`may_remove`](TopologyManager::may_remove) in each write that removes or converts a
@@ -80,25 +82,28 @@
 //!
 //! ```
 //! use kafka_coordination::topology::{
-//!     Belief, Description, Ending, Fencing, Groups, InMemoryPlugin, Life, Plugin, PushRequest,
-//!     StoredEpoch, StreamsGroup, TopologyConfig, TopologyEffect, TopologyEpoch,
+//!     Belief, Description, Ending, Fencing, Groups, InMemoryPlugin, Life, OperationId, Plugin,
+//!     PushRequest, StoredEpoch, StreamsGroup, TopologyConfig, TopologyEffect, TopologyEpoch,
 //!     TopologyManager,
 //! };
 //! use kafka_coordination::{Monotonic, SeededRandom};
 //! use std::collections::BTreeMap;
 //!
-//! /// The host's groups, whose records are committed as soon as they are written.
-//! struct Log(BTreeMap<String, StreamsGroup>);
+//! /// The host's groups: with all records of its log, and with those that a crash cannot remove.
+//! struct Log {
+//!     latest: BTreeMap<String, StreamsGroup>,
+//!     committed: BTreeMap<String, StreamsGroup>,
+//! }
 //!
 //! impl Groups for Log {
 //!     fn latest(&self, group_id: &str) -> Option<StreamsGroup> {
-//!         self.0.get(group_id).copied()
+//!         self.latest.get(group_id).copied()
 //!     }
 //!     fn committed(&self, group_id: &str) -> Option<StreamsGroup> {
-//!         self.latest(group_id)
+//!         self.committed.get(group_id).copied()
 //!     }
 //!     fn has_member(&self, group_id: &str, member_id: &str) -> bool {
-//!         self.0.contains_key(group_id) && member_id == "member"
+//!         self.latest.contains_key(group_id) && member_id == "member"
 //!     }
 //!     fn has_offsets(&self, _group_id: &str) -> bool {
 //!         false
@@ -108,6 +113,8 @@
 //! struct Host {
 //!     manager: TopologyManager,
 //!     log: Log,
+//!     /// The operations that wait for the next commit.
+//!     uncommitted: Vec<OperationId>,
 //!     plugin: InMemoryPlugin<&'static str>,
 //!     random: SeededRandom,
 //!     now: Monotonic,
@@ -125,25 +132,31 @@
 //!         self.execute_effects();
 //!     }
 //!
+//!     /// The high watermark reaches the end of the log. Only now are the writes reported.
+//!     fn commit(&mut self) {
+//!         self.log.committed = self.log.latest.clone();
+//!         for operation in std::mem::take(&mut self.uncommitted) {
+//!             self.manager.written(operation, Ok(()), &self.log, &mut self.random, self.now);
+//!             self.execute_effects();
+//!         }
+//!     }
+//!
 //!     fn execute_effects(&mut self) {
-//!         let Self { manager, log, plugin, random, now } = self;
+//!         let Self { manager, log, uncommitted, plugin, random, now } = self;
 //!         while let Some(effect) = manager.poll_effect() {
 //!             match effect {
-//!                 // Append a record with these epochs for each group. Report when the records
-//!                 // are committed.
+//!                 // Append a record with these epochs for each group, and wait for the commit.
 //!                 TopologyEffect::Write { operation, beliefs, .. } => {
 //!                     for write in beliefs {
-//!                         if let Some(group) = log.0.get_mut(&*write.group_id) {
+//!                         if let Some(group) = log.latest.get_mut(&*write.group_id) {
 //!                             group.belief = write.belief;
 //!                             manager.observe(&write.group_id, Some(group));
 //!                         }
 //!                     }
-//!                     manager.written(operation, Ok(()), log, random, *now);
+//!                     uncommitted.push(operation);
 //!                 }
-//!                 // Append nothing. Report when all earlier records are committed.
-//!                 TopologyEffect::AwaitCommit { operation } => {
-//!                     manager.written(operation, Ok(()), log, random, *now);
-//!                 }
+//!                 // Append nothing, and wait until all earlier records are committed.
+//!                 TopologyEffect::AwaitCommit { operation } => uncommitted.push(operation),
 //!                 // Call the plugin. Report when it has returned.
 //!                 TopologyEffect::Set { call, .. } => {
 //!                     let is_done = plugin.set(&call, "source -> count -> sink");
@@ -158,8 +171,8 @@
 //!                 // Write tombstones for the groups that may be removed, then send the response.
 //!                 TopologyEffect::DeleteGroups { remaining, .. } => {
 //!                     for group_id in remaining {
-//!                         if manager.may_remove(&group_id, log.0.get(&*group_id)) {
-//!                             log.0.remove(&*group_id);
+//!                         if manager.may_remove(&group_id, log.latest.get(&*group_id)) {
+//!                             log.latest.remove(&*group_id);
 //!                             manager.observe(&group_id, None);
 //!                         }
 //!                     }
@@ -184,41 +197,57 @@
 //! let config = TopologyConfig::default().with_plugin(Plugin::Present(Fencing::Tokens));
 //! let current = TopologyEpoch::new(3);
 //! let group = StreamsGroup { current, belief: Belief::NEW, life: Life::Live };
+//! let groups = BTreeMap::from([("words".to_owned(), group)]);
 //! let mut host = Host {
 //!     manager: TopologyManager::new(config.clone()),
-//!     log: Log(BTreeMap::from([("words".to_owned(), group)])),
+//!     log: Log { latest: groups.clone(), committed: groups },
+//!     uncommitted: Vec::new(),
 //!     plugin: InMemoryPlugin::new(1),
 //!     random: SeededRandom::new(1),
 //!     now: Monotonic::from_millis(0),
 //! };
 //! host.manager.loaded(0, host.now)?;
 //! host.manager.observe("words", Some(&group));
-//! host.push();
-//! let stored_epoch = |host: &Host| host.log.0.get("words").map(|group| group.belief.stored);
-//! assert_eq!(stored_epoch(&host), current.map(StoredEpoch::Held));
 //!
-//! // The broker crashes between its plugin call and its final write. The next coordinator finds
-//! // "uncertain" in the log, and a member pushes the description again.
-//! let uncertain = Belief { stored: StoredEpoch::Uncertain, failed: None };
-//! let group = StreamsGroup { belief: uncertain, ..group };
-//! host.log.0.insert("words".to_owned(), group);
+//! // The committed stored epoch, and the epoch that the plugin has.
+//! let state = |host: &Host| {
+//!     (host.log.committed("words").map(|it| it.belief.stored), host.plugin.epoch("words"))
+//! };
+//!
+//! // The plugin is called only when the barrier is committed.
+//! host.push();
+//! assert_eq!(state(&host), (Some(StoredEpoch::None), None));
+//! host.commit();
+//! assert_eq!(state(&host), (Some(StoredEpoch::Uncertain), current));
+//!
+//! // The broker crashes before its final write is committed. The next coordinator has a higher
+//! // leader epoch. It finds "uncertain" in the log, and a member pushes the description again.
+//! host.log.latest = host.log.committed.clone();
+//! host.uncommitted.clear();
 //! host.manager = TopologyManager::new(config);
 //! host.manager.loaded(1, host.now)?;
-//! host.manager.observe("words", Some(&group));
+//! host.manager.observe("words", host.log.latest.get("words"));
 //! host.push();
-//! assert_eq!(stored_epoch(&host), current.map(StoredEpoch::Held));
+//! while !host.uncommitted.is_empty() {
+//!     host.commit();
+//! }
+//! assert_eq!(state(&host), (current.map(StoredEpoch::Held), current));
 //!
 //! // The last member leaves. `DeleteGroups` deletes the description, and then the group.
-//! let group = host.log.0.get_mut("words").ok_or("no such group")?;
+//! let group = host.log.latest.get_mut("words").ok_or("no such group")?;
 //! group.life = Life::Empty;
 //! host.manager.observe("words", Some(group));
 //! host.manager.delete_groups(["words"], &host.log, host.now);
 //! host.execute_effects();
-//! assert_eq!((stored_epoch(&host), host.plugin.epoch("words")), (None, None));
+//! while host.log.committed("words").is_some() {
+//!     host.commit();
+//! }
+//! assert_eq!(state(&host), (None, None));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! `examples/topology.rs` shows a push, a crash and a delete step by step.
+//! `examples/topology.rs` shows a push, a crash and a delete step by step. The guide
+//! `docs/modules/topology.md` in the crate's source has a host to copy.
 //!
 //! # Calls that a host leaves out
 //!
@@ -229,6 +258,10 @@
 //! looks like a missing `written`, `set_ended` or `delete_ended`, so those warnings have the field
 //! `waits_for`, and are logged only until the first result of their kind.
 //!
+//! The manager also warns, with `host_must`, if `written` reports a barrier that the group's
+//! [committed state](Groups::committed) lacks. That barrier was only appended, was never written, or
+//! has failed.
+//!
 //! The manager does not see these mistakes:
 //!
 //! | the host leaves out | what happens |
@@ -238,6 +271,10 @@
 //! | `heartbeat` | No member is asked for its description. |
 //! | `unloaded` | Requests that wait for a write get no response, and the former coordinator still calls the plugin. |
 //! | advancing the monotonic clock, as with a new `SystemClock` for each reading | No backoff ends, no plugin call times out, and no cleanup starts. |
+//! | the wait for the commit, if `Groups::committed` also returns uncommitted records | After a crash the record names a description that the plugin lacks, or a description stays in the plugin. |
+//! | a higher leader epoch after a restart, as a single broker may | Tokens start again. The plugin ignores new calls, and a late call from before the restart replaces or deletes a description. |
+//! | the plugin's token of a group whose description is deleted | A late call stores the description again, and it stays forever. |
+//! | the stored epoch -2 when it loads a record, and reads it as "none" | A description stays in the plugin after its group is removed. |
 //!
 //! # One operation at a time
 //!

@@ -407,7 +407,10 @@ impl TopologyManager {
     /// changes a group of the shard.
     pub fn poll_effect(&mut self) -> Option<TopologyEffect> {
         self.host_calls.made(Call::PollEffect);
-        let effect = self.effects.pop_front()?;
+        let Some(effect) = self.effects.pop_front() else {
+            self.trim();
+            return None;
+        };
         if let TopologyEffect::Write { operation, .. } | TopologyEffect::AwaitCommit { operation } =
             &effect
         {
@@ -430,6 +433,11 @@ impl TopologyManager {
 
     /// Reports the result of a `Write` or `AwaitCommit` effect: `Ok` when the effect's records and
     /// all earlier records are committed, or else the log's error. O(groups of the operation).
+    ///
+    /// After a barrier, `Ok` makes the manager call the plugin. If a crash can still remove that
+    /// record, a description is lost or stays forever. So do not report a write that is only
+    /// appended, and update [`Groups::committed`] first. The manager logs a warning if that view
+    /// lacks the barrier.
     ///
     /// A write may be reported as failed even if some or all of its records are in the log. If the
     /// host rolls back changes of its groups, it must do so before this call. Results for

@@ -10,6 +10,7 @@ use hashbrown::HashMap;
 
 use super::operation::OperationId;
 use super::stored_epoch::TopologyEpoch;
+use crate::heap;
 use crate::time::Monotonic;
 
 /// A fencing token, which orders the plugin calls of a group across all of its coordinators.
@@ -306,8 +307,9 @@ impl<D> InMemoryPlugin<D> {
         Some(self.groups.get(group_id)?.description.as_ref()?.0)
     }
 
-    /// Removes the group's description and its token. O(1).
+    /// Removes the group's description and its token. Amortised O(1).
     pub fn forget(&mut self, group_id: &str) {
         self.groups.remove(group_id);
+        heap::trim(&mut self.groups);
     }
 }

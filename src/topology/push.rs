@@ -318,6 +318,7 @@ impl TopologyManager {
         let Push { group_id, epoch, step } = push;
         match (step, result) {
             (PushStep::WritingBarrier(barrier), Ok(())) => {
+                self.check_barrier(&group_id, groups, now);
                 let token = self.register_call(id, 0, now);
                 let call = barrier.committed().set(epoch, token);
                 self.emit(TopologyEffect::Set { operation: id, call });

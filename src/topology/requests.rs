@@ -174,7 +174,7 @@ impl TopologyManager {
         now: Monotonic,
     ) -> bool {
         if !self.is_active() {
-            self.check_loaded(now);
+            self.check_loaded(heartbeat, now);
             return false;
         }
         self.check_host_calls(now);

@@ -2,6 +2,7 @@
 
 use crate::events::events;
 use crate::fixtures::{PUSH_REQUEST, SingleGroup, ZeroRandom, at_ms, heartbeat};
+use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{
     Belief, Ending, Fencing, Heartbeat, InMemoryPlugin, Life, Plugin, StoredEpoch, StreamsGroup,
     TopologyConfig, TopologyEffect, TopologyManager,
@@ -161,6 +162,28 @@ fn heartbeats_without_a_plugin_or_after_the_unload_give_no_warning() {
     for mut host in [unloaded, Host { manager, ..Host::new("") }] {
         assert_eq!(host.run(HEARTBEAT_INTERVAL_MS, LEAVES_AT_MS), []);
     }
+}
+
+#[test]
+fn heartbeats_that_are_refused_during_a_slow_load_give_no_warning() {
+    let mut host = Host::new("loaded");
+    let refused = Heartbeat { error: ErrorCode::CoordinatorLoadInProgress, ..heartbeat() };
+    let logged = events(|| {
+        for ms in (0..60_000).step_by(1_000) {
+            assert!(!host.manager.heartbeat(&refused, &host.groups(), &mut ZeroRandom, at_ms(ms)));
+        }
+    });
+    assert_eq!(logged, [""; 0]);
+}
+
+#[test]
+fn a_timer_that_stops_after_a_timeout_is_named_only_after_five_seconds() {
+    let mut host = Host::new("");
+    host.manager.handle_timeout(&host.groups(), &mut ZeroRandom, at_ms(CLEANUP_MS));
+    host.omitted = "handle_timeout";
+    host.ms = 2 * CLEANUP_MS;
+    let warnings = host.run(100, 2 * CLEANUP_MS + 6_000);
+    assert_eq!(warnings.iter().map(|it| it.0 - 2 * CLEANUP_MS).collect::<Vec<_>>(), [5_000]);
 }
 
 #[test]

@@ -1,0 +1,341 @@
+//! Runs the code of `docs/modules/topology.md` on a slow log that fails, with a slow plugin, slow
+//! loads and crashes.
+
+include!("host.rs");
+
+use crate::events::host_mistakes;
+use crate::fixtures::{PUSH_REQUEST, at_ms, heartbeat};
+use crate::seed::seeds;
+use kafka_coordination::SeededRandom;
+use std::num::NonZeroU32;
+
+const GROUPS: [&str; 2] = ["a", "b"];
+const STEPS: usize = 500;
+const CLEANUP_MS: i64 = 600_000;
+
+/// What the log or the plugin under the guide's code does wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mistake {
+    TakesAppendedForCommitted,
+    SkipsBarrier,
+    HidesFailedWrite,
+    /// Like `TakesAppendedForCommitted`, and `committed` returns the latest state.
+    HasOneView,
+    KeepsLeaderEpoch,
+    DropsTokenWithDescription,
+    LoadsUncertainAsNone,
+}
+
+#[derive(Default)]
+struct Log {
+    mistake: Option<Mistake>,
+    records: Vec<(String, Option<StreamsGroup>)>,
+    /// How many records no crash can remove.
+    committed: usize,
+    is_failing: bool,
+    /// The plugin calls that have not taken effect. They outlive a crash.
+    calls: Vec<TopologyEffect>,
+}
+
+impl Log {
+    fn state(&self, group_id: &str, records: usize) -> Option<StreamsGroup> {
+        self.records[..records].iter().rfind(|it| it.0 == group_id)?.1
+    }
+
+    fn makes(&self, mistake: Mistake) -> bool {
+        self.mistake == Some(mistake)
+    }
+
+    fn remove_if_empty(&mut self, group_id: &str) {
+        if self.latest(group_id).is_some_and(|it| it.life == Life::Empty) && !self.is_failing {
+            self.records.push((group_id.into(), None));
+        }
+    }
+}
+
+impl Groups for Log {
+    fn latest(&self, group_id: &str) -> Option<StreamsGroup> {
+        self.state(group_id, self.records.len())
+    }
+
+    fn committed(&self, group_id: &str) -> Option<StreamsGroup> {
+        if self.makes(Mistake::HasOneView) {
+            return self.latest(group_id);
+        }
+        self.state(group_id, self.committed)
+    }
+
+    fn has_member(&self, group_id: &str, _: &str) -> bool {
+        self.latest(group_id).is_some_and(|it| it.life == Life::Live)
+    }
+
+    fn has_offsets(&self, _: &str) -> bool {
+        false
+    }
+}
+
+impl Shard for Log {
+    fn streams_group_ids(&self) -> Vec<String> {
+        GROUPS.into_iter().filter(|id| self.latest(id).is_some()).map(Into::into).collect()
+    }
+
+    fn end_offset(&self) -> i64 {
+        self.records.len().try_into().unwrap()
+    }
+
+    fn high_watermark(&self) -> i64 {
+        if self.makes(Mistake::TakesAppendedForCommitted) || self.makes(Mistake::HasOneView) {
+            return self.end_offset();
+        }
+        self.committed.try_into().unwrap()
+    }
+
+    fn append(&mut self, writes: &[BeliefWrite], atomicity: Atomicity) -> Result<(), ErrorCode> {
+        // Of a write that is split, the first batch may succeed alone.
+        let before_failure = usize::from(atomicity == Atomicity::Split && writes.len() > 1);
+        let count = if self.is_failing { before_failure } else { writes.len() };
+        for &BeliefWrite { ref group_id, belief } in &writes[..count] {
+            if !(belief.stored == StoredEpoch::Uncertain && self.makes(Mistake::SkipsBarrier)) {
+                let group = self.latest(group_id).map(|it| StreamsGroup { belief, ..it });
+                self.records.push((group_id.to_string(), group));
+            }
+        }
+        if self.is_failing && !self.makes(Mistake::HidesFailedWrite) {
+            return Err(ErrorCode::NotEnoughReplicas);
+        }
+        Ok(())
+    }
+
+    fn delete_groups(&mut self, _: OperationId, allowed: &[Arc<str>], _: &[Arc<str>]) {
+        for group_id in allowed {
+            self.remove_if_empty(group_id);
+        }
+    }
+
+    fn join(&mut self, _: OperationId, may_convert: bool) {
+        if may_convert {
+            // Classic members join only this group.
+            self.remove_if_empty(GROUPS[0]);
+        }
+    }
+
+    fn send(&mut self, effect: TopologyEffect) {
+        if matches!(effect, TopologyEffect::Set { .. } | TopologyEffect::Delete(_)) {
+            self.calls.push(effect);
+        }
+    }
+}
+
+struct Broker {
+    log: Log,
+    /// `None` while the shard loads.
+    descriptions: Option<Descriptions>,
+    leader_epoch: i32,
+    plugin: InMemoryPlugin<()>,
+    random: SeededRandom,
+    now: Monotonic,
+}
+
+impl Broker {
+    fn below(&mut self, bound: usize) -> usize {
+        self.random.below(NonZeroU32::new(bound.try_into().unwrap()).unwrap()) as usize
+    }
+
+    fn step(&mut self) {
+        let group_id = GROUPS[self.below(GROUPS.len())];
+        let uncommitted = self.log.records.len() - self.log.committed;
+        match self.below(40) {
+            0..8 => self.log.committed += self.below(uncommitted + 1),
+            8..14 if !self.log.calls.is_empty() => {
+                // Mostly the newest call ends, so that others become late.
+                let index = self.log.calls.len() - 1;
+                let index = if self.below(8) == 0 { self.below(index + 1) } else { index };
+                let fails = self.below(6) == 0;
+                self.end_call(index, fails);
+            }
+            14 => self.log.is_failing = self.below(3) == 0,
+            15 => self.now = self.now.saturating_add(CLEANUP_MS),
+            16 => {
+                // The broker loses the shard, or crashes.
+                if let Some(descriptions) = self.descriptions.take().filter(|_| uncommitted == 0) {
+                    descriptions.unload(&mut self.log);
+                }
+                let kept = self.log.committed + self.below(uncommitted + 1);
+                self.log.records.truncate(kept);
+            }
+            17..22 => self.load(),
+            22..25 => self.change_members(group_id, Life::Live),
+            25..28 => self.change_members(group_id, Life::Empty),
+            choice => self.serve(group_id, choice),
+        }
+        self.run(1_000);
+    }
+
+    fn run(&mut self, then_ms: i64) {
+        if let Some(descriptions) = &mut self.descriptions {
+            descriptions.run(&mut self.log, &mut self.random, self.now);
+        }
+        self.now = self.now.saturating_add(then_ms);
+    }
+
+    fn load(&mut self) {
+        if self.descriptions.is_some() {
+            return;
+        }
+        self.leader_epoch += i32::from(!self.log.makes(Mistake::KeepsLeaderEpoch));
+        if self.log.makes(Mistake::LoadsUncertainAsNone) {
+            let groups = self.log.records.iter_mut().filter_map(|it| it.1.as_mut());
+            for group in groups.filter(|it| it.belief.stored == StoredEpoch::Uncertain) {
+                group.belief.stored = StoredEpoch::None;
+            }
+        }
+        let loaded = Descriptions::load(&self.log, self.leader_epoch, 7, self.now);
+        self.descriptions = Some(loaded.unwrap());
+    }
+
+    /// The last member leaves, or one joins with the next topology.
+    fn change_members(&mut self, group_id: &str, life: Life) {
+        let Some(descriptions) = &mut self.descriptions else { return };
+        let before = self.log.latest(group_id);
+        let epoch = before.and_then(|it| it.current).map_or(0, TopologyEpoch::get);
+        let current = TopologyEpoch::new(epoch + i32::from(life == Life::Live));
+        let belief = before.map_or(Belief::NEW, |it| it.belief);
+        self.log.records.push((group_id.into(), Some(StreamsGroup { current, belief, life })));
+        descriptions.observe(&self.log, group_id);
+    }
+
+    fn serve(&mut self, group_id: &str, choice: usize) {
+        let Self { log, random, now, .. } = self;
+        let (Some(descriptions), Some(group)) = (&mut self.descriptions, log.latest(group_id))
+        else {
+            return;
+        };
+        let StreamsGroup { current, belief, .. } = group;
+        match choice {
+            28 | 29 => _ = descriptions.manager.delete_groups(GROUPS, log, *now),
+            30 => _ = descriptions.manager.classic_join(GROUPS[0], log, *now),
+            31 if descriptions.may_remove(log, group_id) => {
+                log.remove_if_empty(group_id);
+                descriptions.observe(log, group_id);
+            }
+            _ => {
+                let heartbeat = Heartbeat { group_id, current, belief, ..heartbeat() };
+                // A member may also push because of an earlier response.
+                if descriptions.manager.heartbeat(&heartbeat, log, random, *now) || choice > 36 {
+                    let topology_epoch = current.unwrap().get();
+                    let push = PushRequest { group_id, topology_epoch, ..PUSH_REQUEST };
+                    descriptions.manager.push(&push, log, random, *now);
+                }
+            }
+        }
+    }
+
+    fn end_call(&mut self, index: usize, fails: bool) {
+        let Self { log, plugin, random, now, .. } = self;
+        let manager = self.descriptions.as_mut().map(|it| &mut it.manager);
+        let ending = |is_done| if is_done && !fails { Ending::Done } else { Ending::Failed(None) };
+        match log.calls.remove(index) {
+            TopologyEffect::Set { call, .. } => {
+                let ending = ending(plugin.set(&call, ()));
+                let Some(manager) = manager else { return };
+                manager.set_ended(&call, ending, log, random, *now);
+            }
+            TopologyEffect::Delete(call) => {
+                let ending = ending(plugin.delete(&call));
+                if log.makes(Mistake::DropsTokenWithDescription) && ending.is_done() {
+                    plugin.forget(call.group_id());
+                }
+                let Some(manager) = manager else { return };
+                manager.delete_ended(&call, ending, log, random, *now);
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Checks that the plugin has what the committed records say.
+    fn check(&self) -> Result<(), String> {
+        for group_id in GROUPS {
+            let group = self.log.state(group_id, self.log.committed);
+            let stored = group.map_or(StoredEpoch::None, |it| it.belief.stored);
+            let actual = self.plugin.epoch(group_id).map_or(StoredEpoch::None, StoredEpoch::Held);
+            if stored != StoredEpoch::Uncertain && stored != actual {
+                return Err(format!("the record of {group_id} has {stored:?} for {actual:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Without further faults, the descriptions of empty groups are deleted.
+    fn clean_up(&mut self) -> Result<(), String> {
+        self.log.is_failing = false;
+        self.load();
+        for group_id in GROUPS {
+            self.change_members(group_id, Life::Empty);
+        }
+        for _ in 0..40 {
+            self.log.committed = self.log.records.len();
+            self.run(CLEANUP_MS / 10);
+            while !self.log.calls.is_empty() {
+                self.end_call(0, false);
+                self.run(0);
+            }
+            self.check()?;
+        }
+        let descriptions = self.descriptions.as_ref().unwrap();
+        let kept = GROUPS.into_iter().find(|id| !descriptions.may_remove(&self.log, id));
+        kept.map_or(Ok(()), |group_id| Err(format!("{group_id} never expires")))
+    }
+}
+
+/// Returns the first difference between the records and the plugin, and the warnings until then.
+fn simulate(seed: u64, mistake: Option<Mistake>) -> (Result<(), String>, Vec<String>) {
+    let mut broker = Broker {
+        log: Log { mistake, ..Log::default() },
+        descriptions: None,
+        leader_epoch: 0,
+        plugin: InMemoryPlugin::new(seed),
+        random: SeededRandom::new(seed),
+        now: at_ms(0),
+    };
+    host_mistakes(|| {
+        for _ in 0..STEPS {
+            broker.step();
+            broker.check()?;
+        }
+        broker.clean_up()
+    })
+}
+
+/// The warnings of each run in which a mistake leaves a wrong description or leaks one.
+fn harmful_runs(mistake: Mistake) -> impl Iterator<Item = Vec<String>> {
+    let runs = (0..1_000).map(move |seed| simulate(seed, Some(mistake)));
+    runs.filter(|run| run.0.as_ref().is_err_and(|it| it.contains("record"))).map(|run| run.1)
+}
+
+#[test]
+fn the_guides_host_loses_and_leaks_no_description_and_gets_no_warning() {
+    for seed in seeds(200) {
+        assert_eq!(simulate(seed, None), (Ok(()), vec![]), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_barrier_that_is_not_committed_is_named_before_it_does_harm() {
+    use Mistake::{HidesFailedWrite, SkipsBarrier, TakesAppendedForCommitted};
+    for mistake in [TakesAppendedForCommitted, SkipsBarrier, HidesFailedWrite] {
+        let runs: Vec<_> = harmful_runs(mistake).take(20).collect();
+        assert_eq!(runs.len(), 20, "{mistake:?}");
+        for mut warnings in runs {
+            warnings.dedup();
+            assert_eq!(warnings, ["call TopologyManager::written after the commit"], "{mistake:?}");
+        }
+    }
+}
+
+#[test]
+fn the_mistakes_that_the_manager_cannot_see_leave_a_wrong_description() {
+    use Mistake::{DropsTokenWithDescription, HasOneView, KeepsLeaderEpoch, LoadsUncertainAsNone};
+    for mistake in [HasOneView, KeepsLeaderEpoch, DropsTokenWithDescription, LoadsUncertainAsNone] {
+        assert_eq!(harmful_runs(mistake).next(), Some(vec![]), "{mistake:?}");
+    }
+}
