@@ -198,7 +198,8 @@
 //! reason, for a member that is removed and for deleted groups and offsets, `WARN` for a skipped
 //! record and a failed write, and `DEBUG` for a rejected request, whose client gets the error.
 //!
-//! What clients can create is limited: see [`GroupConfig`](GroupConfig#limits).
+//! What clients can create is limited: see [`GroupConfig`](GroupConfig#limits). The tables of groups,
+//! members and topics keep the size of their peak, which [`GroupStats::bytes`] includes.
 //!
 //! [`GroupCoordinator`] has an example of a consumer group (KIP-848). Classic-protocol and
 //! consumer-protocol members can share a group, which migrates online between the two group types.
@@ -293,6 +294,28 @@
 //! [`Subscriptions`] indexes the topics of all groups, and returns the groups that a change
 //! affects. In addition, the host keeps a [`GroupMetadata`] for each group. The example at the top
 //! of this page shows both through a join and a heartbeat.
+//!
+//! A host that needs only the hash calls [`TopicHash::of`] for each topic, and [`MetadataHash::of`]
+//! for the group. These two keep no state:
+//!
+//! ```
+//! use kafka_coordination::TopicId;
+//! use kafka_coordination::group::{MetadataHash, TopicHash};
+//! use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+//!
+//! let hash = |image: &ClusterImage| {
+//!     let subscribed = ["orders", "not-created"].into_iter();
+//!     MetadataHash::of(subscribed.filter_map(|name| Some((name, TopicHash::of(image, name)?))))
+//! };
+//! let (orders, mut image) = (TopicId::from_u128(1), ClusterImage::new());
+//! image.apply(ImageDelta::new(1).create_topic(orders, "orders").add_partition(orders, 0, &[1]))?;
+//! let stored = hash(&image);
+//!
+//! // The topic gets a partition, so the group has to rebalance.
+//! image.apply(ImageDelta::new(2).add_partition(orders, 1, &[1]))?;
+//! assert_ne!(hash(&image), stored);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 //!
 //! ## Vocabulary
 //!

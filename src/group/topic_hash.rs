@@ -71,8 +71,9 @@ impl MetadataHash {
         self.0
     }
 
-    /// Returns the hash of these topics, which may be in any order. Pass each name once, and omit
-    /// topics that do not exist.
+    /// Returns the hash of these topics, which may be in any order. Omit topics that do not exist.
+    /// A topic that is repeated with the same hash counts once, so the topics of all members can be
+    /// chained.
     ///
     /// O(n log n) comparisons of names. [`Subscriptions`](super::Subscriptions) keeps topics in
     /// order instead.
@@ -87,7 +88,8 @@ impl MetadataHash {
     /// ```
     pub fn of<'a>(topics: impl IntoIterator<Item = (&'a str, TopicHash)>) -> Self {
         let mut topics: Vec<_> = topics.into_iter().collect();
-        topics.sort_unstable_by(|a, b| compare_names(a.0, b.0));
+        topics.sort_unstable_by(|a, b| compare_names(a.0, b.0).then(a.1.cmp(&b.1)));
+        topics.dedup();
         let bytes: Vec<u8> = topics.iter().flat_map(|(_, hash)| hash.0.to_le_bytes()).collect();
         Self::of_bytes(&bytes)
     }

@@ -259,6 +259,15 @@ fn the_metadata_hash_is_zero_for_no_topics_and_rehashes_a_single_topic() {
     assert_eq!(one.as_i64(), -4_072_596_861_322_023_719);
 }
 
+#[test]
+fn a_topic_that_is_repeated_counts_once_in_the_metadata_hash() {
+    let [a, b, changed] =
+        [("a", 1), ("b", 1), ("a", 2)].map(|it| (it.0, TopicHash::from_i64(it.1)));
+    assert_eq!(MetadataHash::of([a, b, a, b, a]), MetadataHash::of([a, b]));
+    assert_ne!(MetadataHash::of([a, b]), MetadataHash::of([a]));
+    assert_eq!(MetadataHash::of([a, changed, a]), MetadataHash::of([changed, a]));
+}
+
 /// An image can be used as a trait object.
 #[test]
 fn images_may_be_trait_objects() {

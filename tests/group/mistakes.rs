@@ -292,6 +292,20 @@ fn a_timer_that_stops_later_is_noticed() {
 }
 
 #[test]
+fn a_timer_that_stops_after_a_timeout_is_named_only_after_five_seconds() {
+    let mut host = Host::new(None);
+    host.ms = host.wakes_at.unwrap();
+    host.run_timer();
+    let deadline = host.wakes_at.unwrap();
+    let heartbeat = Heartbeat { group_id: "g", member_id: "m", instance_id: None, generation: 1 };
+    let first_warning = (0..10_000).step_by(100).find(|late_ms| {
+        host.ms = deadline + late_ms;
+        !warnings(|| host.call(|it, env| it.heartbeat(RequestId(0), &heartbeat, env))).is_empty()
+    });
+    assert_eq!(first_warning, Some(5_000));
+}
+
+#[test]
 fn a_new_topic_or_partition_that_is_not_reported_is_noticed() {
     for (is_topic_new, omitted) in [true, false]
         .into_iter()

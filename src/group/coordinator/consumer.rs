@@ -17,6 +17,7 @@ use crate::group::consumer::{
 };
 use crate::group::modern::{JOIN_EPOCH, LEAVE_EPOCH, ModernError, Removal};
 use crate::group::runtime::{GroupEnv, GroupKey, MemberKey, Usage};
+use crate::heap;
 use crate::metadata::MetadataImage;
 use crate::request_id::RequestId;
 
@@ -265,6 +266,7 @@ impl GroupCoordinator {
     pub fn configure(&mut self, group_id: &str, settings: GroupSettings) {
         if settings == GroupSettings::default() {
             self.per_type.consumer_overrides.remove(group_id);
+            heap::trim_to(&mut self.per_type.consumer_overrides, 0);
         } else {
             self.per_type.consumer_overrides.insert(Box::from(group_id), settings);
         }

@@ -48,6 +48,17 @@ impl GroupCoordinator {
     /// Warns if the host keeps leaving out a call. O(1).
     #[inline]
     pub(super) fn check_host_calls(&mut self, env: &GroupEnv<'_>) {
+        self.check_calls_except(None, env);
+    }
+
+    /// Like `check_host_calls`, within `handle_timeout`: the deadline that has passed is no miss.
+    pub(super) fn check_host_calls_in_timeout(&mut self, env: &GroupEnv<'_>) {
+        self.host_calls.check.made(Call::HandleTimeout);
+        self.check_calls_except(Some(Call::HandleTimeout), env);
+    }
+
+    #[inline]
+    fn check_calls_except(&mut self, current: Option<Call>, env: &GroupEnv<'_>) {
         let HostCalls { check, clocks, .. } = &mut self.host_calls;
         match clocks {
             Some((now, time)) if *now == env.now => {
@@ -60,15 +71,15 @@ impl GroupCoordinator {
                 *clocks = Some((env.now, env.time));
                 check.made(Call::AdvanceClock);
                 if check.is_due(env.now) {
-                    self.warn_of_missing_call(env);
+                    self.warn_of_missing_call(current, env);
                 }
             }
         }
     }
 
     #[cold]
-    fn warn_of_missing_call(&mut self, env: &GroupEnv<'_>) {
-        let missing = self.missing_call(env);
+    fn warn_of_missing_call(&mut self, current: Option<Call>, env: &GroupEnv<'_>) {
+        let missing = self.missing_call(env).filter(|call| Some(*call) != current);
         self.host_calls.replayed = self.replayed_records();
         self.host_calls.check.record(missing, env.now).inspect(|it| it.warn());
     }

@@ -276,8 +276,7 @@ impl GroupCoordinator {
     /// Handles the earliest expired deadline; equal deadlines are handled in the order in which
     /// they were set. Call it until [`next_deadline`](Self::next_deadline) is in the future.
     pub fn handle_timeout(&mut self, env: &mut GroupEnv<'_>) {
-        self.host_calls.check.made(Call::HandleTimeout);
-        self.check_host_calls(env);
+        self.check_host_calls_in_timeout(env);
         let timer = self.runtime.timers.first_due(env.now, &mut self.groups, GroupTable::timer);
         let deadlines =
             [timer.map(|(due, _)| due), self.runtime.journal.next_due(), self.next_expiration];

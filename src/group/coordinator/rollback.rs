@@ -123,7 +123,8 @@ impl GroupCoordinator {
             self.back_off(*key, summary, rollback.is_oversized, env.now);
         }
         self.complete_deferred(env);
-        self.rolled_back_groups.clear();
+        // A rollback of many groups must not keep their memory.
+        self.rolled_back_groups = Vec::new();
         sort_by_key(&mut summaries, |(key, _)| self.groups.get(*key).map(|group| &*group.id));
         let has_new_image = write.sequence <= self.last_write_before_image;
         for (key, summary) in summaries {

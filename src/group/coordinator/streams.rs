@@ -21,6 +21,7 @@ use crate::group::streams::{
     StreamsSettings, TopologyEpochs, to_change,
 };
 use crate::group_record::{GroupRecordError, StreamsGroupRecord, StreamsRecordValue};
+use crate::heap;
 use crate::request_id::RequestId;
 
 /// The coordinator-wide state of streams groups.
@@ -233,6 +234,7 @@ impl GroupCoordinator {
             Some(config) => overrides.insert(group_id.into(), config.with_overrides(settings)),
             None => overrides.remove(group_id),
         };
+        heap::trim_to(overrides, 0);
     }
 
     /// The topology epochs of a streams group, including uncommitted changes. O(1).
@@ -289,6 +291,7 @@ impl GroupCoordinator {
     pub fn poll_description_event(&mut self) -> Option<DescriptionEvent> {
         let StreamsState { changed_ids, written_events, .. } = &mut self.per_type.streams;
         let event = changed_ids.pop_first().map(|group_id| DescriptionEvent::Changed { group_id });
+        heap::trim(written_events);
         event.or_else(|| written_events.pop_front())
     }
 

@@ -144,6 +144,7 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
 
     /// The next effect, or else the next write.
     pub(super) fn poll(&mut self, append: impl FnOnce(GroupWrite) -> E) -> Option<E> {
+        heap::trim(&mut self.effects);
         self.effects.pop_front().or_else(|| self.journal.poll_write().map(append))
     }
 
@@ -151,7 +152,6 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
     /// that the load can complete.
     pub(super) fn committed(&mut self, high_watermark: i64) -> bool {
         self.journal.committed(high_watermark);
-        heap::trim(&mut self.effects);
         self.log_end_offset.is_some_and(|end| end <= high_watermark)
     }
 

@@ -4,7 +4,8 @@ use super::host::{GROUP, Host, REQUEST, SESSION_TIMEOUT_MS, join_heartbeat};
 use super::requests::{as_strs, names, offset};
 use bytes::Bytes;
 use kafka_coordination::group::offsets::OffsetToCommit;
-use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig};
+use kafka_coordination::group::streams::{StreamsConfig, StreamsSettings};
+use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig, GroupSettings};
 
 /// The allocator's overhead per allocation, in bytes.
 const ALLOCATION_OVERHEAD: u64 = 16;
@@ -140,4 +141,65 @@ fn sparse_partition_indexes_allocate_no_capacity_for_the_gaps() {
     let offsets: Vec<_> = (0..1_000).map(|page| offset("a", page * 1_024)).collect();
     let (_, heap) = measure(|host| _ = host.commit_offsets(GROUP, None, &offsets));
     assert!(heap < 400_000, "{heap} bytes");
+}
+
+/// Asserts that the memory that the estimate leaves out is small after a burst.
+#[track_caller]
+fn assert_released(burst: impl FnOnce(&mut Host)) {
+    let (estimate, heap) = measure(burst);
+    assert!(heap < estimate + 400_000, "{estimate} bytes for {heap}");
+}
+
+#[test]
+fn removed_config_overrides_release_their_memory() {
+    assert_released(|host| {
+        *host = Host::new(GroupConfig::default().with_streams_groups(StreamsConfig::default()));
+        let group_ids = names("g", 20_000);
+        for timeout_ms in [Some(50_000), None] {
+            let (mut consumer, mut streams) =
+                (GroupSettings::default(), StreamsSettings::default());
+            consumer.consumer_session_timeout_ms = timeout_ms;
+            streams.session_timeout_ms = timeout_ms;
+            for group_id in &group_ids {
+                host.coordinator.configure(group_id, consumer);
+                host.coordinator.configure_streams(group_id, streams.clone());
+            }
+        }
+    });
+}
+
+#[test]
+fn polled_description_events_release_their_memory() {
+    assert_released(|host| {
+        for tag in 0..50_000 {
+            host.call(|it, env| it.write_description_epochs(tag, &[], env));
+        }
+        while host.coordinator.poll_description_event().is_some() {}
+    });
+}
+
+#[test]
+fn responses_that_wait_for_no_write_release_their_memory() {
+    let (_, heap) = measure(|host| {
+        let heartbeat = ConsumerHeartbeat { member_epoch: 5, ..join_heartbeat("m", &[]) };
+        let responses = host.call(|it, env| {
+            (0..20_000).for_each(|_| it.consumer_heartbeat(REQUEST, &heartbeat, env));
+        });
+        assert_eq!(responses.len(), 20_000);
+    });
+    assert!(heap < 400_000, "{heap} bytes");
+}
+
+#[test]
+fn a_rollback_of_many_new_groups_releases_them() {
+    assert_released(|host| {
+        host.writes_until_failure = 0;
+        let responses = host.call(|it, env| {
+            for group_id in &names("g", 5_000) {
+                let join = ConsumerHeartbeat { group_id, ..join_heartbeat("m", &["a"]) };
+                it.consumer_heartbeat(REQUEST, &join, env);
+            }
+        });
+        assert_eq!((responses.len(), host.coordinator.stats().all_groups), (5_000, 0));
+    });
 }
