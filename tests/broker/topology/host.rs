@@ -19,6 +19,7 @@ use kafka_coordination::topology::{
 };
 use kafka_coordination::{Monotonic, RequestId, SeededRandom};
 
+use crate::events::without_host_mistakes;
 use crate::replica::{NOW, Replica};
 
 pub(super) const GROUP: &str = "words";
@@ -81,8 +82,13 @@ impl Host {
         host
     }
 
-    /// Calls the shard, polls it, and checks the invariants.
+    /// Calls the shard, polls it, and checks the invariants. The shard is the host of its topology
+    /// manager, and must make no mistake.
     pub(super) fn with_shard(&mut self, call: impl FnOnce(&mut GroupShard, &mut GroupEnv<'_>)) {
+        without_host_mistakes(|| self.call_and_poll(call));
+    }
+
+    fn call_and_poll(&mut self, call: impl FnOnce(&mut GroupShard, &mut GroupEnv<'_>)) {
         let (image, Replica { log, disk }) = (&ClusterImage::new(), &mut self.replica);
         let env = &mut GroupEnv { now: self.now, time: NOW, image, random: &mut self.random };
         call(&mut self.shard, env);
