@@ -55,7 +55,7 @@ pub(crate) trait Disk {
     fn store_election(&mut self, persist: &Persist) -> io::Result<()>;
 
     /// Whole batches, from the first one that has an offset at or above `from`: at least one, and
-    /// as many more as you like. The result is empty at the end of the log.
+    /// more while they fit into 1 MiB. The result is empty at the end of the log.
     fn read_log(&self, from: i64) -> io::Result<Bytes>;
     fn append(&mut self, last_offset: i64, batch: &[u8]) -> io::Result<()>;
     fn sync_log(&mut self) -> io::Result<()>;
@@ -124,8 +124,8 @@ pub(crate) struct Host<D, R> {
     leader_epoch: Option<i32>,
     /// The open writes, by the offset and the epoch of their record.
     writes: BTreeMap<OffsetAndEpoch, (RequestId, Bytes)>,
-    /// The requests of other nodes that await their reply.
-    requests: BTreeMap<RequestId, Request>,
+    /// The operator's requests that await their reply. All others are from other nodes.
+    voter_changes: BTreeSet<RequestId>,
     /// The snapshot that is being downloaded.
     download: Vec<u8>,
 }
@@ -142,6 +142,9 @@ pub(crate) fn format(disk: &mut impl Disk, random: &mut impl Random) -> Result<D
 
 /// Stores the bootstrap checkpoint. Each first voter gets the same one, and no later node gets any.
 pub(crate) fn bootstrap(disk: &mut impl Disk, voters: VoterSet, now: Timestamp) -> Result<()> {
+    if disk.election()?.is_some() {
+        return Err("the node has run before".into());
+    }
     let header = SnapshotHeader {
         last_contained_log_timestamp: now,
         kraft_version: KRaftVersion::V1,
@@ -196,7 +199,7 @@ impl<D: Disk, R: Random> Host<D, R> {
             applied: OffsetAndEpoch::BOOTSTRAP,
             leader_epoch: None,
             writes: BTreeMap::new(),
-            requests: BTreeMap::new(),
+            voter_changes: BTreeSet::new(),
             download: Vec::new(),
         };
         host.handle(Input::Timeout, clock)?;
@@ -211,7 +214,6 @@ impl<D: Disk, R: Random> Host<D, R> {
             Input::Request(id, cluster_id, request) => {
                 let size = |snapshot| self.disk.snapshots().get(&snapshot).copied();
                 replica.handle_request(id, &cluster_id, &request, size, random, now);
-                self.requests.insert(id, request);
             }
             Input::Response(correlation, response) => {
                 replica.handle_response(correlation, response, random, now);
@@ -226,10 +228,18 @@ impl<D: Disk, R: Random> Host<D, R> {
                 let acknowledge = Acknowledge::Committed;
                 let request = AddVoter { cluster_id: None, voter, endpoints, acknowledge };
                 replica.handle_add_voter(id, &request, random, now);
+                self.voter_changes.insert(id);
+            }
+            // A leader that crashes while it removes itself can block all elections. So it resigns,
+            // and the operator retries at its successor.
+            Input::RemoveVoter(id, voter) if Some(voter) == replica.config().quorum.local_key() => {
+                let _was_no_leader = replica.resign(replica.epoch(), now);
+                self.outputs.push(Output::VoterChange(id, Err(ChangeError::NotLeader)));
             }
             Input::RemoveVoter(id, voter) => {
                 let request = RemoveVoter { cluster_id: None, voter };
                 replica.handle_remove_voter(id, &request, random, now);
+                self.voter_changes.insert(id);
             }
         }
         while let Some(effect) = self.replica.poll_effect() {
@@ -244,6 +254,7 @@ impl<D: Disk, R: Random> Host<D, R> {
     /// Starts the write, or returns the response if there is nothing to wait for.
     fn create_topic(&mut self, id: RequestId, name: Bytes, now: Monotonic) -> Result<(), Outcome> {
         let epoch = self.leader_epoch.ok_or(Outcome::Rejected)?;
+        // This read may be stale. Its result holds all the same, because no topic is ever deleted.
         if self.topics.contains(&name) {
             return Err(Outcome::AlreadyExists);
         }
@@ -263,6 +274,11 @@ impl<D: Disk, R: Random> Host<D, R> {
             ReplicaEffect::Persist(persist) => self.disk.store_election(&persist)?,
             ReplicaEffect::Send { correlation, to, request } => {
                 self.outputs.push(Output::Send(correlation, to, request));
+            }
+            ReplicaEffect::Reply { request, reply: Reply::VoterChange { result, .. } }
+                if self.voter_changes.remove(&request) =>
+            {
+                self.outputs.push(Output::VoterChange(request, result));
             }
             ReplicaEffect::Reply { request, reply } => self.reply(request, reply)?,
             ReplicaEffect::Append(batch) => {
@@ -315,13 +331,6 @@ impl<D: Disk, R: Random> Host<D, R> {
     }
 
     fn reply(&mut self, id: RequestId, reply: Reply) -> Result<()> {
-        let Some(request) = self.requests.remove(&id) else {
-            // The request is not another node's, but an operator's.
-            if let Reply::VoterChange { result, .. } = reply {
-                self.outputs.push(Output::VoterChange(id, result));
-            }
-            return Ok(());
-        };
         let mut bytes = Bytes::new();
         if let Some(read) = reply.records_to_read() {
             bytes = self.disk.read_log(read.from)?;
@@ -330,7 +339,7 @@ impl<D: Disk, R: Random> Host<D, R> {
             let length = read.length.min(1 << 20);
             bytes = self.disk.read_snapshot(read.snapshot, read.position.try_into()?, length)?;
         }
-        self.outputs.push(Output::Response(id, reply.into_response(&request, bytes)?));
+        self.outputs.push(Output::Response(id, reply.into_response(bytes)?));
         Ok(())
     }
 
@@ -356,12 +365,9 @@ impl<D: Disk, R: Random> Host<D, R> {
         Ok(())
     }
 
+    /// A committed record cannot be refused: each node applies it, again after each restart.
     fn apply(&mut self, batch: &LogBatch) -> Result<()> {
-        for name in batch.values()? {
-            if !self.topics.insert(Bytes::copy_from_slice(&name)) {
-                return Err(format!("the topic {name:?} was created twice").into());
-            }
-        }
+        self.topics.extend(batch.values()?.iter().map(|name| Bytes::copy_from_slice(name)));
         Ok(())
     }
 

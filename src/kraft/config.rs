@@ -90,7 +90,7 @@ pub struct ReplicaConfig {
     /// static voters are used.
     pub bootstrap: Vec<Node>,
     /// Whether the replica may become a voter, because the process is a controller. Such a replica
-    /// flushes fetched records before it acknowledges them.
+    /// flushes fetched records before it acknowledges them. On by default.
     pub can_become_voter: bool,
     /// `controller.quorum.auto.join.enable`: whether the replica adds itself to the voters. Off by
     /// default.

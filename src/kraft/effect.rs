@@ -1,13 +1,12 @@
 //! A replica's effects: the I/O and notifications that the host (the embedding application)
 //! executes for it.
 
+use crate::error_code::ErrorCode;
 use crate::kraft::election_state::ElectionState;
 use crate::kraft::log::OffsetAndEpoch;
-use crate::kraft::message::{
-    Answer, FetchedRecords, FetchedSnapshot, LogBatch, Node, Request, Response,
-};
+use crate::kraft::message::{Answer, FetchedRecords, FetchedSnapshot, LogBatch, Node, Request};
 use crate::kraft::voter_changes::{ChangeError, CurrentLeader};
-use crate::kraft::voters::KRaftVersion;
+use crate::kraft::voters::{KRaftVersion, SupportedVersions};
 use crate::request_id::RequestId;
 use bytes::Bytes;
 
@@ -85,7 +84,12 @@ pub enum Reply {
     },
     /// An `ApiVersions` response. Only
     /// [`Replica::handle_request`](crate::kraft::Replica::handle_request) gives it.
-    ApiVersions(Response),
+    ApiVersions {
+        /// The error.
+        error: ErrorCode,
+        /// The levels of `kraft.version` that the replica supports; `None` if it cannot be a voter.
+        supported_versions: Option<SupportedVersions>,
+    },
 }
 
 /// An action that the host executes for the replica, in the order in which it polls them. If an
@@ -125,7 +129,7 @@ pub enum ReplicaEffect {
     Send {
         /// The correlation id of the request.
         correlation: Correlation,
-        /// The destination node.
+        /// The destination node. Connect to its address: the id of a bootstrap server is negative.
         to: Node,
         /// The request.
         request: Request,
@@ -138,7 +142,8 @@ pub enum ReplicaEffect {
         reply: Reply,
     },
     /// Append a batch at the end of the log.
-    /// [`encode_log_batch`](crate::kraft::log::encode_log_batch) gives its bytes.
+    /// [`encode_log_batch`](crate::kraft::log::encode_log_batch) gives its bytes. A crash may lose
+    /// the batches that are not flushed, but must not keep one after a lost one.
     Append(LogBatch),
     /// This replica leads an epoch that starts at the log end offset. Nothing has to be stored,
     /// since each batch has its epoch. A log that has a leader epoch cache adds the epoch to it.
@@ -152,7 +157,10 @@ pub enum ReplicaEffect {
         end_offset: i64,
     },
     /// Delete each batch that has an offset at or above `end_offset`, durably. Then call
-    /// [`Replica::truncated`](crate::kraft::Replica::truncated) with the log's new end offset.
+    /// [`Replica::truncated`](crate::kraft::Replica::truncated) with the log's new end offset, which
+    /// is its start offset if no batch is left.
+    ///
+    /// A gap in the log looks like lost records. So delete the last batch first, or all at once.
     Truncate {
         /// The new log end offset. A log that drops whole batches may end earlier.
         end_offset: i64,
@@ -167,7 +175,7 @@ pub enum ReplicaEffect {
     ///
     /// Read the whole snapshot first, since a corrupt one must not replace the log. Make it
     /// durable. Then delete the older snapshots and **all** batches, also those beyond the
-    /// snapshot's end offset, durably. Then call
+    /// snapshot's end offset, durably and in any order. Then call
     /// [`Replica::snapshot_installed`](crate::kraft::Replica::snapshot_installed) with the
     /// snapshot's control records. The next `Append` starts at the snapshot's end offset.
     ///

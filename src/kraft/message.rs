@@ -12,7 +12,8 @@
 //! | `UpdateRaftVoter` | [`UpdateVoter`], [`handle_update_voter`](crate::kraft::Replica::handle_update_voter) | [`Request::UpdateVoter`] | [`Response::UpdateVoter`] |
 //! | `ApiVersions` | | [`Request::ApiVersions`] | [`Response::api_versions`] |
 //!
-//! With the feature `wire`, `wire::kraft` converts all of these from and to bytes.
+//! [`handle_request`](crate::kraft::Replica::handle_request) takes any outbound request of another
+//! replica. With the feature `wire`, `wire::kraft` converts all of these from and to bytes.
 
 use crate::error_code::ErrorCode;
 use crate::kraft::log::{ControlRecord, OffsetAndEpoch};
@@ -400,6 +401,8 @@ pub enum Response {
     /// There is no response: the node disconnected (`BROKER_NOT_AVAILABLE`), authentication failed
     /// (`NETWORK_EXCEPTION`), or the two nodes have no version in common (`UNSUPPORTED_VERSION`).
     Failed(ErrorCode),
+    /// An `AddRaftVoter` or a `RemoveRaftVoter` response, which have the same fields.
+    VoterChange(ErrorCode),
 }
 
 /// The API key of `Vote`.

@@ -95,6 +95,8 @@
 //! | does not sync a [`Persist`](ReplicaEffect::Persist), or the log before [`flushed`](Replica::flushed), or a snapshot before it reports that | After a crash the replica can vote twice in one epoch, or lack committed records. |
 //! | executes a later effect before a `Persist` is durable | The same. |
 //! | starts an empty disk with its old directory id, or drops damaged records that were flushed | The node votes as if it had its records, and committed ones can be lost. |
+//! | takes a damaged batch for a torn one, and cuts the log there | The same. |
+//! | leaves a gap in a crash, as by truncating from the front | The [`Recovery`] refuses the log. |
 //! | gives a later node a bootstrap checkpoint with other voters | There can be two quorums. |
 //! | acknowledges a write by the high watermark, or by its offset without its epoch | It acknowledges a write whose offset another leader's record has taken. |
 //! | checks a request against its state before [`LeaderChanged`](ReplicaEffect::LeaderChanged), or without its open writes | It accepts a request twice. |
@@ -103,6 +105,8 @@
 //! | applies the batch at the `to` of a [`Deliver`](ReplicaEffect::Deliver), or skips [encoded](message::BatchContent::Encoded) batches | The same. |
 //! | keeps batches after an [`InstallSnapshot`](ReplicaEffect::InstallSnapshot), or ignores a [`Discard`] | The same. |
 //! | keeps its state at a [`LoadSnapshot`](ReplicaEffect::LoadSnapshot), or makes a snapshot whose state is not that at its id | The same. |
+//! | gives a snapshot the last offset of a batch as its id, in place of the end offset | The same, or a [`Recovery`] refuses the snapshot. |
+//! | writes its own snapshot header with `kraft.version` 0 | After a restart, the node is an observer for good. |
 //! | builds a [`Storage`] by hand, with wrong epochs or with batches that a snapshot has replaced | Committed records can be lost, or the node never starts again. |
 //! | invents the version of a [`RequestHeader`](message::RequestHeader), in place of calling [`handle_request`](Replica::handle_request) | With too low a version, a new node never finds the leader. |
 //! | does not advance the monotonic clock, as with a new `SystemClock` for each reading | No timeout expires, so the replica starts no election. |

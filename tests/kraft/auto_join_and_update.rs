@@ -116,6 +116,29 @@ fn auto_join_retries_add_voter_every_period() {
 }
 
 #[test]
+fn the_common_response_to_a_voter_change_acts_like_that_of_its_api() {
+    // The node that gets the next fetch: a bootstrap server while the leader's connection backs off.
+    let next_receiver = |response| {
+        let (config, storage) = auto_join_setup(&[2, 3]);
+        let mut host = start_follower(config, storage);
+        host.advance(VOTER_CHANGE_PERIOD_MS);
+        let (correlation, _, request) = host.take_requests().pop().unwrap();
+        assert!(matches!(request, Request::AddVoter(_)), "{request:?}");
+        host.respond(correlation, response);
+        host.tick();
+        host.take_only_request().1.id
+    };
+    for error in ErrorCode::all() {
+        let is_of_removal = error == ErrorCode::VoterNotFound;
+        let specific = if is_of_removal { Response::RemoveVoter } else { Response::AddVoter };
+        let expected = next_receiver(specific(error));
+        assert_eq!(next_receiver(Response::VoterChange(error)), expected, "{error:?}");
+    }
+    assert_eq!(next_receiver(Response::VoterChange(ErrorCode::None)), 2);
+    assert!(next_receiver(Response::VoterChange(ErrorCode::InvalidRequest)) < 0);
+}
+
+#[test]
 fn a_replica_that_may_not_join_only_fetches() {
     for (auto_join, can_become_voter) in [(false, true), (true, false)] {
         let (mut config, storage) = auto_join_setup(&[2, 3]);

@@ -1,8 +1,6 @@
 //! The host of `examples/kraft.rs`, through power failures at any step of its disk, partitions,
 //! delays, a lost disk and changes of the voters. `STORAGE_SEEDS` is the number of runs, and
 //! `STORAGE_SEED` replays one.
-//!
-//! The host itself fails if it is delivered a topic twice.
 
 #[allow(dead_code, reason = "only the program calls `main`")]
 #[path = "../../examples/kraft.rs"]
@@ -73,10 +71,9 @@ impl Run {
         Some(self.quorum.nodes[&id].host.as_ref()?.replica.control_log().voters())
     }
 
-    /// Adds a node, or removes one of more than three voters. As the docs advise, no leader removes
-    /// itself. The key of a lost disk is removed first.
+    /// Adds a node, or removes one of more than three voters. The key of a lost disk is removed first.
     fn change_voters(&mut self, id: i32) {
-        let Some(leader) = self.quorum.leader().filter(|leader| *leader != id) else { return };
+        let Some(leader) = self.quorum.leader() else { return };
         let voters = self.voters_of(leader).unwrap().clone();
         let node = self.quorum.nodes[&id].voter.clone();
         match voters.get(id).map(|voter| voter.key) {

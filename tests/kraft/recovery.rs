@@ -80,7 +80,7 @@ fn missing_or_contradicting_records_are_refused() {
     let check = |snapshots: &[_], batches: &[Batch], after| {
         let &(base_offset, end_offset, epoch) = batches.last().unwrap();
         let last_offset = end_offset - 1;
-        let expected = StartReplicaError::Batch { base_offset, last_offset, epoch, after };
+        let expected = StartReplicaError::MisplacedBatch { base_offset, last_offset, epoch, after };
         assert_eq!(recover(snapshots, batches).err(), Some(expected));
     };
     // Records are missing.
@@ -107,12 +107,15 @@ fn a_refused_call_changes_nothing() {
     for snapshot in [id(-1, 1), id(1, -1)] {
         assert_eq!(
             recovery.add_snapshot(snapshot, []),
-            Err(StartReplicaError::Snapshot { snapshot })
+            Err(StartReplicaError::MisplacedSnapshot { snapshot })
         );
     }
     recovery.add_batch(&batch((0, 2, 1))).unwrap();
     let snapshot = id(2, 1);
-    assert_eq!(recovery.add_snapshot(snapshot, []), Err(StartReplicaError::Snapshot { snapshot }));
+    assert_eq!(
+        recovery.add_snapshot(snapshot, []),
+        Err(StartReplicaError::MisplacedSnapshot { snapshot })
+    );
     assert!(recovery.add_batch(&batch((3, 5, 1))).is_err());
     assert!(recovery.add_batch(&LogBatch { last_offset: i64::MAX, ..batch((2, 4, 1)) }).is_err());
     let (storage, _) = recovery.finish(None);

@@ -26,7 +26,7 @@ fn reply(host: &mut Host, cluster_id: &str, request: &Request) -> Reply {
 }
 
 fn respond(host: &mut Host, cluster_id: &str, request: &Request) -> Response {
-    reply(host, cluster_id, request).into_response(request, Bytes::new()).unwrap()
+    reply(host, cluster_id, request).into_response(Bytes::new()).unwrap()
 }
 
 fn encoded(batch: &LogBatch) -> Bytes {
@@ -80,8 +80,8 @@ fn each_request_of_another_cluster_gets_the_error_in_the_response_of_its_api() {
         (Request::EndQuorumEpoch(end), Response::EndQuorumEpoch(Answer::failed(error))),
         (Request::Fetch(fetch_request(2, (10, 4), 6)), Response::Fetch(Answer::failed(error))),
         (fetch_snapshot(), Response::FetchSnapshot(Answer::failed(error))),
-        (Request::AddVoter(add), Response::AddVoter(error)),
-        (Request::RemoveVoter(voter), Response::RemoveVoter(error)),
+        (Request::AddVoter(add), Response::VoterChange(error)),
+        (Request::RemoveVoter(voter), Response::VoterChange(error)),
         (
             Request::UpdateVoter(update),
             Response::UpdateVoter { error, leader_id: Some(1), epoch: 6, leader_endpoints },
@@ -108,9 +108,10 @@ fn only_a_replica_that_may_vote_passes_the_probe_for_a_new_voter() {
         let mut host = Host::start(config, storage(&[2, 3], &[], led_by(2)));
         respond(&mut host, "cluster", &Request::ApiVersions)
     };
-    let supported_versions = Some(SupportedVersions::ALL);
-    assert_eq!(probe(true), Response::ApiVersions { error: ErrorCode::None, supported_versions });
-    assert_eq!(probe(false), Response::Broker);
+    let response =
+        |supported_versions| Response::ApiVersions { error: ErrorCode::None, supported_versions };
+    assert_eq!(probe(true), response(Some(SupportedVersions::ALL)));
+    assert_eq!(probe(false), response(None));
 }
 
 #[test]
@@ -125,8 +126,8 @@ fn a_replica_that_adds_itself_gets_its_response_before_the_commit() {
     let (correlation, _, probe) = host.take_only_request();
     host.respond(correlation, respond(&mut Host::follower(), "cluster", &probe));
     host.tick();
-    let response = host.reply().clone().into_response(&request, Bytes::new());
-    assert_eq!(response, Ok(Response::AddVoter(ErrorCode::None)));
+    let response = host.reply().clone().into_response(Bytes::new());
+    assert_eq!(response, Ok(Response::VoterChange(ErrorCode::None)));
     assert_eq!(host.replica.log().high_watermark(), end_offset);
 }
 
@@ -137,7 +138,7 @@ fn a_fetch_response_has_the_batches_that_the_host_has_read() {
     assert_eq!(reply.records_to_read().map(|read| read.from), Some(10));
     assert_eq!(reply.snapshot_to_read(), None);
     let bytes = encoded(&data_batch());
-    let Ok(Response::Fetch(response)) = reply.clone().into_response(&request, bytes.clone()) else {
+    let Ok(Response::Fetch(response)) = reply.clone().into_response(bytes.clone()) else {
         panic!("no fetch response");
     };
     let content = BatchContent::Encoded { bytes: bytes.clone(), control: None };
@@ -145,7 +146,7 @@ fn a_fetch_response_has_the_batches_that_the_host_has_read() {
 
     let mut corrupt = bytes.to_vec();
     *corrupt.last_mut().unwrap() ^= 1;
-    let result = reply.into_response(&request, corrupt.into());
+    let result = reply.into_response(corrupt.into());
     assert!(matches!(result, Err(BatchError::Checksum { .. })), "{result:?}");
 }
 
@@ -158,9 +159,7 @@ fn a_snapshot_response_has_the_chunk_that_the_host_has_read() {
     let read = reply.snapshot_to_read().unwrap();
     assert_eq!((read.snapshot, read.position, read.length), (SNAPSHOT, 97, 3));
     assert_eq!(reply.records_to_read(), None);
-    let Ok(Response::FetchSnapshot(response)) =
-        reply.into_response(&fetch_snapshot(), "end".into())
-    else {
+    let Ok(Response::FetchSnapshot(response)) = reply.into_response("end".into()) else {
         panic!("no snapshot response");
     };
     let body = response.partition.unwrap().body;

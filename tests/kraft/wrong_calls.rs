@@ -1,14 +1,13 @@
 //! A host makes a call with a wrong value. The replica refuses the call, or names the mistake in a
 //! warning. The same call with the right value gives no warning.
 
-use crate::events::host_mistakes;
+use crate::events::{events, host_mistakes};
 use crate::host::{
     Host, config, empty_fetch_response, header, key, static_storage, storage, voter,
 };
 use crate::peers::{fetch_request, fetch_response, led_by, not_leader_response, peer_response};
 use crate::random::ZeroRandom;
 use bytes::Bytes;
-use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex, OffsetAndEpoch};
 use kafka_coordination::kraft::message::{
     BatchContent, FetchSnapshotRequest, FetchedRecords, FetchedSnapshot, LogBatch, Request,
@@ -16,6 +15,7 @@ use kafka_coordination::kraft::message::{
 };
 use kafka_coordination::kraft::voters::{KRaftVersion, ListenerName, VoterSet};
 use kafka_coordination::kraft::{ElectionState, ReplicaEffect, Storage};
+use kafka_coordination::{ErrorCode, Timestamp};
 
 const SNAPSHOT: OffsetAndEpoch = OffsetAndEpoch::new(50, 5);
 const NONE: [&str; 0] = [];
@@ -205,6 +205,27 @@ fn a_leader_that_keeps_sending_the_wrong_records_is_named() {
 }
 
 #[test]
+fn a_leader_that_never_sends_the_first_record_of_its_epoch_is_named() {
+    let fetch = |epoch| {
+        let mut host = Host::start(config(), storage(&[1, 2, 3], &[(9, epoch)], led_by(2)));
+        let empty = |_: &Request| fetch_response(2, 5, empty_fetch_response(None));
+        mistakes(|| serve_for_seconds(&mut host, empty))
+    };
+    assert_eq!(fetch(5), NONE);
+    assert_eq!(fetch(4), ["ReplicaEffect::Reply"]);
+}
+
+#[test]
+fn a_start_with_a_later_epoch_in_the_log_than_in_the_election_state_gives_a_warning() {
+    let warnings = |epoch| {
+        let storage = storage(&[1, 2, 3], &[(9, epoch)], led_by(2));
+        let logged = events(|| drop(Host::start(config(), storage)));
+        logged.iter().filter(|event| event.starts_with("WARN")).count()
+    };
+    assert_eq!((warnings(5), warnings(6)), (0, 1));
+}
+
+#[test]
 fn a_leader_that_keeps_sending_empty_chunks_of_a_snapshot_is_named() {
     let mut host = Host::follower();
     let named = mistakes(|| {
@@ -269,6 +290,11 @@ fn a_start_from_a_snapshot_without_voters_is_named() {
     assert_eq!(start(SNAPSHOT, none(), control_records(), true), NONE);
     assert_eq!(start(SNAPSHOT, VoterSet::new([1, 2].map(voter)), vec![], true), NONE);
     assert_eq!(start(SNAPSHOT, none(), vec![], false), NONE);
+    let header =
+        ControlRecord::SnapshotHeader { last_contained_log_timestamp: Timestamp::from_millis(0) };
+    assert_eq!(start(SNAPSHOT, none(), vec![header.clone()], true), NONE, "a static quorum");
+    let dynamic = vec![header, ControlRecord::KRaftVersion(KRaftVersion::V1)];
+    assert_eq!(start(SNAPSHOT, none(), dynamic, true), ["ControlLog::snapshot_header"]);
     assert_eq!(start(OffsetAndEpoch::BOOTSTRAP, none(), vec![], true), NONE);
     assert_eq!(start(SNAPSHOT, none(), vec![], true), ["ControlLog::snapshot_header"]);
 }

@@ -47,17 +47,6 @@ impl Node {
                 let response = describe_quorum_response(request, description.as_ref());
                 return send_response(reply, reply_to.encode(&response));
             }
-            Asked::Vote(header, request) => {
-                self.replica.handle_vote(id, &header, &request, &mut self.random, now);
-            }
-            Asked::BeginQuorumEpoch(header, request) => {
-                let random = &mut self.random;
-                self.replica.handle_begin_quorum_epoch(id, &header, &request, random, now);
-            }
-            Asked::EndQuorumEpoch(header, request) => {
-                let random = &mut self.random;
-                self.replica.handle_end_quorum_epoch(id, &header, &request, random, now);
-            }
             Asked::Fetch(header, mut request) => {
                 request.max_wait_ms = request.max_wait_ms.min(MAX_WAIT_MS);
                 let offset = request.log_end.offset;
@@ -65,22 +54,12 @@ impl Node {
                 let base = batch.map_or(offset, |batch| batch.base_offset);
                 self.replica.handle_fetch(id, &header, &request, base, &mut self.random, now);
             }
-            Asked::FetchSnapshot(header, request) => {
-                let size = self.disk.snapshots.size(request.snapshot);
-                let random = &mut self.random;
-                self.replica.handle_fetch_snapshot(id, &header, &request, size, random, now);
+            other => {
+                let size = |snapshot| self.disk.snapshots.size(snapshot);
+                if !other.pass_to(&mut self.replica, id, size, &mut self.random, now) {
+                    return;
+                }
             }
-            Asked::AddVoter(request) => {
-                self.replica.handle_add_voter(id, &request, &mut self.random, now);
-            }
-            Asked::RemoveVoter(request) => {
-                self.replica.handle_remove_voter(id, &request, &mut self.random, now);
-            }
-            Asked::UpdateVoter(request) => {
-                self.replica.handle_update_voter(id, &request, &mut self.random, now);
-            }
-            // Requests that a later version of the crate adds are not served.
-            _ => return,
         }
         self.next_request_id = self.next_request_id.wrapping_add(1);
         self.pending_requests.insert(id, PendingRequest { reply_to: reply_to.clone(), reply });

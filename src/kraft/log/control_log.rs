@@ -35,13 +35,22 @@ use thiserror::Error;
 /// assert_eq!((log.next_offset(), log.kraft_version()), (0, KRaftVersion::V0));
 /// # Ok::<(), kafka_coordination::kraft::log::ControlLogError>(())
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Eq)]
 #[doc(alias = "KRaftControlRecordStateMachine")]
 pub struct ControlLog {
     voters: VoterHistory,
     versions: LogHistory<KRaftVersion>,
     /// The next offset to read. -1 if nothing has been read, not even the bootstrap checkpoint.
     next_offset: i64,
+    /// Whether the last snapshot that was loaded had its header. It is no part of the history.
+    has_snapshot_header: bool,
+}
+
+impl PartialEq for ControlLog {
+    fn eq(&self, other: &Self) -> bool {
+        let Self { voters, versions, next_offset, has_snapshot_header: _ } = self;
+        (voters, versions, next_offset) == (&other.voters, &other.versions, &other.next_offset)
+    }
 }
 
 /// The latest voters of a log, committed or not.
@@ -93,6 +102,7 @@ impl ControlLog {
             voters: VoterHistory::new(static_voters),
             versions: LogHistory::new(),
             next_offset: NOTHING_READ,
+            has_snapshot_header: false,
         }
     }
 
@@ -135,6 +145,7 @@ impl ControlLog {
         let offset = end_offset.saturating_sub(1);
         let mut loaded = Self::new(self.static_voters().clone());
         for record in records {
+            loaded.has_snapshot_header |= matches!(record, ControlRecord::SnapshotHeader { .. });
             loaded.apply(offset, &record)?;
         }
         loaded.next_offset = end_offset.max(0);
@@ -288,6 +299,13 @@ impl ControlLog {
     /// The levels of `kraft.version` with their offsets, ascending.
     pub fn kraft_versions(&self) -> impl ExactSizeIterator<Item = (i64, KRaftVersion)> {
         self.versions.iter().map(|(offset, version)| (offset, *version))
+    }
+
+    /// Whether a loaded snapshot should have had voters, and no voters are known. At `kraft.version`
+    /// 0 a snapshot has only its header, and an observer need not know the static voters.
+    pub(in crate::kraft) fn lacks_voters(&self) -> bool {
+        let is_static = self.has_snapshot_header && self.kraft_version() == KRaftVersion::V0;
+        self.voters().is_empty() && !is_static
     }
 
     /// Whether unread records were deleted from the log, and must be loaded from the snapshot.

@@ -11,8 +11,9 @@ use bytes::Bytes;
 /// inverse of [`encode_log_batch`](super::encode_log_batch).
 ///
 /// Each batch shares the buffer of `bytes`. A last batch that is cut short is left out without an
-/// error, as at the end of a fetch response. So this function does not show that a snapshot is
-/// complete; [`SnapshotReader`](super::SnapshotReader) does. O(bytes).
+/// error, as at the end of a fetch response. A damaged length field can look the same, so
+/// this function does not show that a log is complete: compare the bytes of its batches with the
+/// length that you have synced. [`SnapshotReader`](super::SnapshotReader) checks a snapshot. O(bytes).
 ///
 /// ```
 /// use kafka_coordination::Timestamp;

@@ -411,9 +411,12 @@ impl Replica {
         } else {
             let old_end_offset = self.log.end_offset();
             made_progress = self.append_fetched(fetched.records);
+            // A leader starts its epoch with a record.
+            let is_behind = fetched.high_watermark > Some(old_end_offset)
+                || self.log.last_fetched_epoch() < self.quorum.epoch();
             if self.log.end_offset() > old_end_offset {
                 self.host_calls.made(Call::ReadForReply);
-            } else if !made_progress || fetched.high_watermark > Some(old_end_offset) {
+            } else if !made_progress || is_behind {
                 self.report_check.has_unusable_response = true;
             }
             if let Some(high_watermark) = fetched.high_watermark.filter(|offset| *offset >= 0) {

@@ -63,7 +63,7 @@ pub enum StartReplicaError {
     },
     /// A recovery got a snapshot after a batch, or a snapshot with a negative offset or epoch.
     #[error("the snapshot {snapshot} was added after a batch, or its id is negative")]
-    Snapshot {
+    MisplacedSnapshot {
         /// The snapshot id.
         snapshot: OffsetAndEpoch,
     },
@@ -74,7 +74,7 @@ pub enum StartReplicaError {
         after.offset,
         after.epoch
     )]
-    Batch {
+    MisplacedBatch {
         /// The batch's first offset.
         base_offset: i64,
         /// The batch's last offset.

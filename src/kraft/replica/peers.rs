@@ -292,12 +292,20 @@ impl Replica {
             )
             | Response::RemoveVoter(
                 ErrorCode::None | ErrorCode::RequestTimedOut | ErrorCode::VoterNotFound,
+            )
+            | Response::VoterChange(
+                ErrorCode::None
+                | ErrorCode::RequestTimedOut
+                | ErrorCode::DuplicateVoter
+                | ErrorCode::VoterNotFound,
             ) => {
                 if let Some(follower) = self.follower_mut() {
                     follower.restart_update_voter(context.now);
                 }
             }
-            Response::AddVoter(_) | Response::RemoveVoter(_) => return Ok(Connection::BackOff),
+            Response::AddVoter(_) | Response::RemoveVoter(_) | Response::VoterChange(_) => {
+                return Ok(Connection::BackOff);
+            }
         }
         Ok(Connection::Free)
     }

@@ -65,11 +65,12 @@ pub enum Discard {
     /// All stored batches and snapshots stay.
     Nothing,
     /// Delete the batches before the end offset of this snapshot, and the older snapshots, as after
-    /// [`Replica::delete_before`](crate::kraft::Replica::delete_before).
+    /// [`Replica::delete_before`](crate::kraft::Replica::delete_before). Any order is safe, and so is
+    /// deleting less, such as whole files only.
     Before(OffsetAndEpoch),
     /// Delete all batches and the older snapshots, as for
     /// [`InstallSnapshot`](crate::kraft::ReplicaEffect::InstallSnapshot). The log continues at the
-    /// end offset of this snapshot. It may be empty already.
+    /// end offset of this snapshot. It may be empty already, also after a clean stop.
     WholeLog(OffsetAndEpoch),
 }
 
@@ -94,7 +95,7 @@ impl Recovery {
     /// host need not read the other snapshots.
     ///
     /// # Errors
-    /// [`StartReplicaError::Snapshot`], [`StartReplicaError::ControlRecords`]. Nothing changes then.
+    /// [`StartReplicaError::MisplacedSnapshot`], [`StartReplicaError::ControlRecords`]. Nothing changes then.
     pub fn add_snapshot(
         &mut self,
         snapshot: OffsetAndEpoch,
@@ -102,7 +103,7 @@ impl Recovery {
     ) -> Result<(), StartReplicaError> {
         // The batches that were added are already judged against the latest snapshot.
         if self.first_offset.is_some() || snapshot.offset < 0 || snapshot.epoch < 0 {
-            return Err(StartReplicaError::Snapshot { snapshot });
+            return Err(StartReplicaError::MisplacedSnapshot { snapshot });
         }
         if snapshot >= self.latest_snapshot() {
             self.control.load_snapshot(snapshot.offset, control_records)?;
@@ -111,18 +112,21 @@ impl Recovery {
         Ok(())
     }
 
-    /// Adds the next batch of the log. Leave out a last batch that a crash has torn.
+    /// Adds the next batch of the log. Leave out the unflushed batches from the first one on that a
+    /// crash has torn or lost.
     /// [`decode_log_batches`](crate::kraft::log::decode_log_batches) makes batches from stored bytes.
     /// O(snapshots), plus O(voters) for a control batch.
     ///
     /// # Errors
-    /// [`StartReplicaError::Batch`] if records are missing or contradict the latest snapshot, and
-    /// [`StartReplicaError::ControlRecords`]. No crash causes either, and nothing changes. The node
-    /// may have lost committed records, so it must not start as the same voter.
+    /// [`StartReplicaError::MisplacedBatch`] if records are missing or contradict the latest snapshot, and
+    /// [`StartReplicaError::ControlRecords`]. Nothing changes then. If the host has executed its
+    /// effects as documented, no crash causes either. The node may have lost committed records, so
+    /// it must not start as the same voter.
     pub fn add_batch(&mut self, batch: &LogBatch) -> Result<(), StartReplicaError> {
         let &LogBatch { base_offset, last_offset, epoch, .. } = batch;
         let latest = self.latest_snapshot();
-        let misplaced = |after| StartReplicaError::Batch { base_offset, last_offset, epoch, after };
+        let misplaced =
+            |after| StartReplicaError::MisplacedBatch { base_offset, last_offset, epoch, after };
         let has_valid_offsets = (self.end.offset..=last_offset).contains(&base_offset);
         if !has_valid_offsets || last_offset == i64::MAX || epoch < self.end.epoch {
             return Err(misplaced(self.end));

@@ -17,16 +17,15 @@ use bytes::Bytes;
 
 impl Replica {
     /// Handles the request of another replica's [`Send`](crate::kraft::ReplicaEffect::Send). A
-    /// [`Reply`](crate::kraft::ReplicaEffect::Reply) with this `id` follows, at once or later. Keep
-    /// the request until then, for [`Reply::into_response`].
+    /// [`Reply`](crate::kraft::ReplicaEffect::Reply) with this `id` follows, at once or later.
     ///
     /// `sender_cluster_id` is the [`cluster_id`](crate::kraft::ReplicaConfig::cluster_id) of the
     /// sender, so send it with each request. `snapshot_size` returns the size in bytes of a stored
     /// snapshot, or `None` if there is no such snapshot. It is called only for `FetchSnapshot`.
     ///
-    /// A request that arrives in Kafka's protocol has a version and a header of its own. Decode it
-    /// with `wire::kraft`, and pass it to the handler of its API, such as
-    /// [`handle_vote`](Self::handle_vote). Those handlers document the rules and the cost.
+    /// For a request that arrives in Kafka's protocol, `wire::kraft::Asked::pass_to` does the same.
+    /// The handler of each API, such as [`handle_vote`](Self::handle_vote), documents its rules and
+    /// its cost.
     pub fn handle_request(
         &mut self,
         id: RequestId,
@@ -81,25 +80,17 @@ impl Replica {
             &Request::RemoveVoter(voter) => {
                 self.handle_remove_voter(id, &RemoveVoter { cluster_id, voter }, random, now);
             }
+            // The leader sends this before it adds a voter.
             Request::ApiVersions => self.run_handler(now, random, |replica, _| {
-                let response = replica.api_versions_response(&header);
-                replica.reply(id, Reply::ApiVersions(response));
+                let error = replica.check_header(&header).unwrap_or(ErrorCode::None);
+                // A replica that only observes does not flush its records, and must not be added.
+                let may_be_added = error.is_none() && replica.config.may_vote();
+                let supported_versions =
+                    may_be_added.then_some(replica.config.quorum.supported_versions);
+                replica.reply(id, Reply::ApiVersions { error, supported_versions });
                 Ok(())
             }),
         }
-    }
-
-    /// The leader asks for this before it adds a voter.
-    fn api_versions_response(&self, header: &RequestHeader<'_>) -> Response {
-        if let Some(error) = self.check_header(header) {
-            return Response::ApiVersions { error, supported_versions: None };
-        }
-        // Such a replica does not flush the records that it acknowledges.
-        if !self.config.may_vote() {
-            return Response::Broker;
-        }
-        let supported_versions = Some(self.config.quorum.supported_versions);
-        Response::ApiVersions { error: ErrorCode::None, supported_versions }
     }
 }
 
@@ -116,7 +107,7 @@ impl Reply {
         response.partition.as_ref()?.body.bytes
     }
 
-    /// Converts the reply to the response that the sender of `request` passes to
+    /// Converts the reply to the response that the sender of the request passes to
     /// [`Replica::handle_response`].
     ///
     /// `bytes` is what the host has read for [`records_to_read`](Self::records_to_read) or
@@ -125,7 +116,7 @@ impl Reply {
     ///
     /// # Errors
     /// The records are corrupt.
-    pub fn into_response(self, request: &Request, bytes: Bytes) -> Result<Response, BatchError> {
+    pub fn into_response(self, bytes: Bytes) -> Result<Response, BatchError> {
         Ok(match self {
             Self::Vote(response) => Response::Vote(response),
             Self::BeginQuorumEpoch(response) => Response::BeginQuorumEpoch(response),
@@ -146,13 +137,11 @@ impl Reply {
             })),
             Self::VoterChange { result, leader } => {
                 let error = result.as_ref().map_or_else(ChangeError::code, |()| ErrorCode::None);
-                match request {
-                    Request::AddVoter(_) => Response::AddVoter(error),
-                    Request::RemoveVoter(_) => Response::RemoveVoter(error),
-                    _ => update_voter_response(error, leader),
-                }
+                leader.map_or(Response::VoterChange(error), |it| update_voter_response(error, it))
             }
-            Self::ApiVersions(response) => response,
+            Self::ApiVersions { error, supported_versions } => {
+                Response::ApiVersions { error, supported_versions }
+            }
         })
     }
 }
@@ -165,10 +154,8 @@ fn map_body<T, U>(response: Answer<T>, map: impl FnOnce(T) -> U) -> Answer<U> {
     Answer { error, partition, nodes }
 }
 
-fn update_voter_response(error: ErrorCode, leader: Option<CurrentLeader>) -> Response {
-    let Some(CurrentLeader { id, epoch, endpoint }) = leader else {
-        return Response::Failed(error);
-    };
+fn update_voter_response(error: ErrorCode, leader: CurrentLeader) -> Response {
+    let CurrentLeader { id, epoch, endpoint } = leader;
     let leader_id = (id >= 0).then_some(id);
     Response::UpdateVoter { error, leader_id, epoch, leader_endpoints: Endpoints::new(endpoint) }
 }

@@ -171,7 +171,7 @@ impl Replica {
             return debug!(?snapshot, "unexpected snapshot installation ignored");
         }
         self.run_handler(now, random, |replica, context| {
-            replica.check_installed_records(&control_records);
+            let had_committed_voters = replica.has_committed_voters();
             replica.log.add_snapshot(snapshot);
             if !replica.log.truncate_to_latest_snapshot() {
                 replica.finish_log_change(context);
@@ -183,6 +183,7 @@ impl Replica {
             if replica.control_log.load_snapshot(end_offset, control_records).is_err() {
                 return Err(Fatal::SnapshotMissing { offset: end_offset });
             }
+            replica.check_installed_voters(had_committed_voters);
             info!(end_offset, epoch = snapshot.epoch, "log replaced by a snapshot");
             replica.log_if_voters_changed(&previous_voters);
             replica.finish_log_change(context);

@@ -115,8 +115,9 @@ impl Replica {
     /// removed.
     ///
     /// A leader that crashes while it removes itself can leave the quorum without a leader until an
-    /// operator steps in: see [`is_observer`](Self::is_observer). So stop a leader with
-    /// [`shut_down`](Self::shut_down), and send the removal to its successor.
+    /// operator steps in: see [`is_observer`](Self::is_observer). So let a leader
+    /// [`resign`](Self::resign) or [`shut_down`](Self::shut_down), and send the removal to its
+    /// successor.
     pub fn handle_remove_voter(
         &mut self,
         id: RequestId,

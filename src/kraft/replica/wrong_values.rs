@@ -1,13 +1,13 @@
 //! Warnings of the wrong values that a host passes to a replica.
 //!
-//! These checks change no result. Each runs before the replica acts on the value.
+//! These checks change no result.
 
 use super::Replica;
 use super::lifecycle::Storage;
 use super::mistakes::Call;
 use crate::events::{WarningInterval, warn};
 use crate::kraft::config::ReplicaConfig;
-use crate::kraft::log::{ControlRecord, OffsetAndEpoch};
+use crate::kraft::log::OffsetAndEpoch;
 use crate::time::Monotonic;
 
 /// How many reports in a row must leave a delivery where it was before the replica warns.
@@ -38,8 +38,18 @@ pub(super) fn check_storage(config: &ReplicaConfig, storage: &Storage) {
              in one epoch"
         );
     }
+    // An operator may have copied another node's log, so this need not be a mistake of the host.
+    let log_epoch = storage.log.last_fetched_epoch();
+    if let Some(election) = storage.election.as_ref().filter(|it| it.epoch() < log_epoch) {
+        warn!(
+            epoch = election.epoch(),
+            log_epoch,
+            "the log has a later epoch than the election state: that state is outdated, or the \
+             epoch of a batch is damaged"
+        );
+    }
     let has_snapshot = storage.log.latest_snapshot().is_some_and(|latest| latest.offset > 0);
-    if has_snapshot && storage.control.voters().is_empty() {
+    if has_snapshot && storage.control.lacks_voters() {
         warn_of_missing_voters();
     }
 }
@@ -129,17 +139,16 @@ impl Replica {
         }
     }
 
-    /// Checks the control records of a snapshot that replaces the log.
-    pub(super) fn check_installed_records(&self, records: &[ControlRecord]) {
-        if records.iter().any(|record| matches!(record, ControlRecord::Voters(_))) {
-            return;
-        }
-        // A committed voter set is in each later snapshot. An uncommitted one may have been dropped.
+    /// Whether the committed part of the log has a voter set. Each later snapshot then has one.
+    pub(super) fn has_committed_voters(&self) -> bool {
         let last_committed = self.log.committed_offset().saturating_sub(1);
-        let had_voters = matches!(self.control_log.voters_at(last_committed), Ok(Some(_)));
-        // The snapshot of a quorum with static voters has only its header and its footer.
-        let lacks_header = records.is_empty() && self.control_log.static_voters().is_empty();
-        if had_voters || lacks_header {
+        matches!(self.control_log.voters_at(last_committed), Ok(Some(_)))
+    }
+
+    /// Checks the control records of a snapshot that has replaced the log.
+    pub(super) fn check_installed_voters(&self, had_committed_voters: bool) {
+        let has_lost_voters = had_committed_voters && self.control_log.voters_offset().is_none();
+        if has_lost_voters || self.control_log.lacks_voters() {
             warn_of_missing_voters();
         }
     }

@@ -7,12 +7,16 @@ use super::{
     remove_voter, remove_voter_response, update_voter, update_voter_response, versions, vote,
 };
 use crate::error_code::ErrorCode;
-use crate::kraft::Reply;
+use crate::kraft::log::OffsetAndEpoch;
 use crate::kraft::message::{
     AddVoter, Answer, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchRecordsRequest,
     FetchSnapshotRequest, RemoveVoter, RequestHeader, UpdateVoter, VoteRequest,
 };
 use crate::kraft::voters::{BlankListenerName, ListenerName};
+use crate::kraft::{Replica, Reply};
+use crate::random::Random;
+use crate::request_id::RequestId;
+use crate::time::Monotonic;
 use crate::wire::encode::encode_response_with;
 use crate::wire::{Preamble, WireError, decode_request};
 use bytes::{Bytes, BytesMut};
@@ -30,31 +34,73 @@ pub struct Received {
     reply_to: ReplyTo,
 }
 
-/// A decoded request: the arguments of [`Replica`](crate::kraft::Replica)'s handlers.
+/// A decoded request: the arguments of [`Replica`]'s handlers.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 #[doc(alias = "Request")]
 pub enum Asked<'a> {
-    /// For [`handle_vote`](crate::kraft::Replica::handle_vote).
+    /// For [`handle_vote`](Replica::handle_vote).
     Vote(RequestHeader<'a>, VoteRequest),
-    /// For [`handle_begin_quorum_epoch`](crate::kraft::Replica::handle_begin_quorum_epoch).
+    /// For [`handle_begin_quorum_epoch`](Replica::handle_begin_quorum_epoch).
     BeginQuorumEpoch(RequestHeader<'a>, BeginQuorumEpochRequest),
-    /// For [`handle_end_quorum_epoch`](crate::kraft::Replica::handle_end_quorum_epoch).
+    /// For [`handle_end_quorum_epoch`](Replica::handle_end_quorum_epoch).
     EndQuorumEpoch(RequestHeader<'a>, EndQuorumEpochRequest),
-    /// For [`handle_fetch`](crate::kraft::Replica::handle_fetch).
+    /// For [`handle_fetch`](Replica::handle_fetch).
     Fetch(RequestHeader<'a>, FetchRecordsRequest),
-    /// For [`handle_fetch_snapshot`](crate::kraft::Replica::handle_fetch_snapshot).
+    /// For [`handle_fetch_snapshot`](Replica::handle_fetch_snapshot).
     FetchSnapshot(RequestHeader<'a>, FetchSnapshotRequest),
-    /// For [`handle_add_voter`](crate::kraft::Replica::handle_add_voter).
+    /// For [`handle_add_voter`](Replica::handle_add_voter).
     AddVoter(AddVoter<'a>),
-    /// For [`handle_remove_voter`](crate::kraft::Replica::handle_remove_voter).
+    /// For [`handle_remove_voter`](Replica::handle_remove_voter).
     RemoveVoter(RemoveVoter<'a>),
-    /// For [`handle_update_voter`](crate::kraft::Replica::handle_update_voter).
+    /// For [`handle_update_voter`](Replica::handle_update_voter).
     UpdateVoter(UpdateVoter<'a>),
     /// Respond with [`describe_quorum_response`](super::describe_quorum_response).
     DescribeQuorum(&'a DescribeQuorumRequest),
     /// Respond with [`api_versions_response`](super::api_versions_response).
     ApiVersions,
+}
+
+impl Asked<'_> {
+    /// Passes the request to its handler, as [`Replica::handle_request`] does for a request that is
+    /// a value. A `Reply` with this `id` follows, for [`ReplyTo::encode_reply`].
+    ///
+    /// Returns `false`, and does nothing, for `DescribeQuorum` and `ApiVersions`. The host responds
+    /// to those itself, since they have its wall-clock time and its own APIs.
+    ///
+    /// A fetch counts as starting at a batch, as that of every replica does. For Kafka's exact
+    /// handling of other fetch offsets, call [`Replica::handle_fetch`].
+    #[must_use = "the host responds to a request that the replica does not handle"]
+    pub fn pass_to(
+        &self,
+        replica: &mut Replica,
+        id: RequestId,
+        snapshot_size: impl FnOnce(OffsetAndEpoch) -> Option<u64>,
+        random: &mut dyn Random,
+        now: Monotonic,
+    ) -> bool {
+        match self {
+            Self::Vote(header, vote) => replica.handle_vote(id, header, vote, random, now),
+            Self::BeginQuorumEpoch(header, begin) => {
+                replica.handle_begin_quorum_epoch(id, header, begin, random, now);
+            }
+            Self::EndQuorumEpoch(header, end) => {
+                replica.handle_end_quorum_epoch(id, header, end, random, now);
+            }
+            Self::Fetch(header, fetch) => {
+                replica.handle_fetch(id, header, fetch, fetch.log_end.offset, random, now);
+            }
+            Self::FetchSnapshot(header, fetch) => {
+                let size = snapshot_size(fetch.snapshot);
+                replica.handle_fetch_snapshot(id, header, fetch, size, random, now);
+            }
+            Self::AddVoter(add) => replica.handle_add_voter(id, add, random, now),
+            Self::RemoveVoter(remove) => replica.handle_remove_voter(id, remove, random, now),
+            Self::UpdateVoter(update) => replica.handle_update_voter(id, update, random, now),
+            Self::DescribeQuorum(_) | Self::ApiVersions => return false,
+        }
+        true
+    }
 }
 
 impl Received {

@@ -3,8 +3,8 @@
 //!
 //! | when | call |
 //! | --- | --- |
-//! | a request arrives | [`Received::decode`], [`Received::asked`]; store the [`ReplyTo`] under the `RequestId` |
-//! | [`ReplicaEffect::Reply`](crate::kraft::ReplicaEffect::Reply) | [`ReplyTo::encode_reply`] |
+//! | a request arrives | [`Received::decode`], [`Received::asked`], [`Asked::pass_to`]; store the [`ReplyTo`] under the `RequestId` |
+//! | [`ReplicaEffect::Reply`](crate::kraft::ReplicaEffect::Reply) | [`ReplyTo::encode_reply`], with the bytes that the reply asks for |
 //! | a connection is established | [`encode_request`] of [`Request::ApiVersions`](crate::kraft::message::Request::ApiVersions), [`PeerVersions::decode`] |
 //! | [`ReplicaEffect::Send`](crate::kraft::ReplicaEffect::Send) | [`encode_request`]; store the [`Preamble`](super::Preamble) with the `Correlation` |
 //! | a response arrives | [`decode_answer`] |
