@@ -257,7 +257,14 @@ fn no_header_makes_a_load_panic() {
             });
             match Host::open(config(), changed) {
                 // The change may be a valid one, as of the topic's name.
-                Ok(mut host) => _ = host.fetch("orders", 0, 25),
+                Ok(mut host) => {
+                    _ = host.fetch("orders", 0, 25);
+                    // A debug build recounts the rows at the checkpoints that follow this deletion.
+                    host.add_topic("brief", 1, &[]);
+                    host.produce("brief", 0, batch(&["deleted"])).unwrap();
+                    host.remove_topic("brief");
+                    host.advance(3 * host.config.retention_check_interval_ms);
+                }
                 Err(error) => assert!(matches!(error, BrokerError::Damaged { .. }), "{error}"),
             }
         }

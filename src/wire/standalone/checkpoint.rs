@@ -169,6 +169,10 @@ impl Broker {
         let writes = usize::try_from(self.config.checkpoint_writes).unwrap_or(usize::MAX);
         let min_rows = writes.saturating_mul(PART_ROWS_PER_WRITE);
         let parts = self.logs.take_parts(min_rows, &mut self.checkpoints.part_count);
+        // Each checkpoint lets objects go by these counts.
+        if cfg!(debug_assertions) {
+            self.logs.check_invariants();
+        }
         let unstored = parts.len();
         self.logs.deleted_topics = Some(BTreeMap::new());
         let encoder = Encoder::new(&self.logs);

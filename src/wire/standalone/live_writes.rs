@@ -161,6 +161,20 @@ impl LiveWrites {
         }
     }
 
+    /// Panics if a count differs from the rows that the indexes have of each write.
+    pub(super) fn check_invariants<I: Iterator<Item = Row>>(&self, rows_of: impl Fn(u64) -> I) {
+        for (&number, write) in &self.writes {
+            let add = |(rows, bytes), (_, batch): Row| (rows + 1, bytes + u64::from(batch.size));
+            let counted = rows_of(number).fold((0, 0), add);
+            assert_eq!((write.rows, write.live_bytes), counted, "the rows of the write {number}");
+        }
+        assert_eq!(self.live_bytes, self.writes.values().map(|it| it.live_bytes).sum::<u64>());
+        assert_eq!(
+            self.stored_bytes,
+            self.writes.values().map(LiveWrite::stored_bytes).sum::<u64>()
+        );
+    }
+
     /// The writes below `end` that are to be copied, in that order.
     pub(super) fn sources(&self, end: u64) -> impl Iterator<Item = u64> {
         let with_reason = |reason| self.candidates.range((reason, 0)..(reason, end)).map(|it| it.1);

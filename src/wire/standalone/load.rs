@@ -501,6 +501,7 @@ impl Broker {
         for &part in &load.unlisted_parts {
             self.logs.objects.add_unlisted_part(part);
         }
+        self.logs.objects.spare_live_writes();
         load.rebuild.finish(&mut self.logs);
         self.checkpoints.is_requested |= load.rebuild.has_parts();
         self.planned = PlannedTopics::new(&self.logs);

@@ -11,11 +11,14 @@ use core::ops::Range;
 use super::format::{Kind, Object};
 use super::index::StoredBatch;
 use super::live_writes::LiveWrites;
+use super::logs::Logs;
 use super::parts::Parts;
 use super::rows::{Row, WriteSize};
 use super::storage::{Purpose, Storage, StorageRequest};
 
 const MAX_DELETIONS: usize = 16;
+/// Up to how many partitions and batches together a debug build recounts the rows.
+const MAX_RECOUNTED: usize = 3_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Objects {
@@ -75,9 +78,16 @@ impl Objects {
             self.add_obsolete_records(batch.write);
         }
         if let Some((end, part)) = self.parts.of_write(batch.write) {
-            part.live_rows = part.live_rows.saturating_sub(1);
+            part.live_rows -= 1;
             self.remove_part_if_dead(end, next_write);
         }
+    }
+
+    /// Ends a load. No broker stores a checkpoint that calls a write with a row obsolete, but one that does must
+    /// not cost that batch.
+    pub(super) fn spare_live_writes(&mut self) {
+        let is_live = |it: &Object| it.0 == Kind::Write && self.writes.get(it.1).is_some();
+        self.obsolete.retain(|(_, object)| !is_live(object));
     }
 
     /// Defers the deletion of the writes that are obsolete now. One may be the source of a lost copy.
@@ -167,11 +177,15 @@ impl Objects {
             || self.parts.needs_rewrite()
     }
 
+    /// The numbers of the objects of a kind that are to be deleted.
+    fn obsolete_numbers(&self, kind: Kind) -> impl Iterator<Item = u64> {
+        let waiting = self.obsolete.iter().chain(&self.kept).map(|(_, object)| object);
+        waiting.chain(&self.deleting).filter(move |it| it.0 == kind).map(|it| it.1)
+    }
+
     /// The writes that a later broker has to delete, in order. It finds other objects in its lists.
     pub(super) fn obsolete_writes(&self) -> Vec<u64> {
-        let waiting = self.obsolete.iter().chain(&self.kept).map(|(_, object)| object);
-        let objects = waiting.chain(&self.deleting);
-        let mut writes: Vec<_> = objects.filter(|it| it.0 == Kind::Write).map(|it| it.1).collect();
+        let mut writes: Vec<_> = self.obsolete_numbers(Kind::Write).collect();
         writes.sort_unstable();
         writes
     }
@@ -218,6 +232,10 @@ impl Objects {
             // No new read of it can begin, so this wait ends.
             && !(object.0 == Kind::Write && self.readers.contains_key(&object.1))
         {
+            debug_assert!(
+                object.0 != Kind::Write || self.writes.get(object.1).is_none(),
+                "{object} is deleted with a live batch"
+            );
             self.obsolete.pop_first();
             self.deleting.insert(object);
             let request = StorageRequest::Delete { name: object.to_string() };
@@ -227,5 +245,37 @@ impl Objects {
 
     pub(super) fn deleted(&mut self, object: Object) {
         self.deleting.remove(&object);
+    }
+}
+
+impl Logs {
+    /// Recounts from the partitions' indexes what decides the deletion of an object. Panics if a count has
+    /// drifted, which would delete a live batch or keep an object for good. It allocates nothing.
+    pub(super) fn check_invariants(&self) {
+        let objects = &self.objects;
+        if self.partition_count + objects.batch_count > MAX_RECOUNTED {
+            return;
+        }
+        let partitions = self.topics.0.values().flat_map(|topic| &topic.partitions);
+        let mut listed_rows = 0;
+        let mut unlisted_rows = 0;
+        let mut batches = 0;
+        for row in partitions.flat_map(|it| it.index.rows_from(i64::MIN)) {
+            unlisted_rows += usize::from(row.is_unlisted());
+            listed_rows += usize::from(!row.is_unlisted());
+            batches += usize::from(!row.is_unlisted() && !row.is_gap());
+        }
+        assert_eq!(objects.unlisted_rows, unlisted_rows);
+        assert_eq!(objects.batch_count, batches);
+        assert_eq!(self.row_count(0..u64::MAX), listed_rows, "a row has no live write");
+        objects.writes.check_invariants(|write| self.rows_of(write));
+        let mut start = 0;
+        for (&end, part) in &objects.parts.0 {
+            assert_eq!(part.live_rows, self.row_count(start..end), "{part:?}");
+            start = end;
+        }
+        for write in objects.obsolete_numbers(Kind::Write) {
+            assert!(objects.writes.get(write).is_none(), "the obsolete write {write} has a row");
+        }
     }
 }

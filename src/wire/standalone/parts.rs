@@ -153,7 +153,7 @@ impl Logs {
         parts
     }
 
-    fn row_count(&self, writes: Range<u64>) -> usize {
+    pub(super) fn row_count(&self, writes: Range<u64>) -> usize {
         self.objects.writes.range(writes).map(|(_, write)| write.rows).sum()
     }
 
