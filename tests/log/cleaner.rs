@@ -301,6 +301,25 @@ fn a_batch_outgrows_the_limit_before_it_keeps_a_deleted_value() {
 }
 
 #[test]
+fn a_batch_keeps_its_base_timestamp_if_a_delta_from_its_first_remaining_record_would_overflow() {
+    for timestamps in [[0, i64::MIN + 1, NOW], [0, NOW, i64::MIN + 1], [0, -1, i64::MAX]] {
+        let timed = |((offset, key), timestamp)| OwnedRecord {
+            timestamp,
+            ..record(offset, key, Some("value"))
+        };
+        let records: Vec<_> = (0..).zip(["a", "b", "c"]).zip(timestamps).map(timed).collect();
+        for compression in COMPRESSIONS {
+            for value in [None, Some("new")] {
+                let batches = [batch(compression, &records), single(3, "a", value)];
+                let kept = round(plan(&batches, None), &batches, Some(&CODECS)).unwrap();
+                assert_eq!(decode(&read(&kept[0])), records[1..]);
+                assert_eq!(read(&kept[0]).header().base_timestamp, at(0));
+            }
+        }
+    }
+}
+
+#[test]
 fn keys_with_the_same_md5_digest_both_stay() {
     // The collision of Wang and Yu.
     let hex = "d131dd02c5e6eec4693d9a0698aff95c2fcab58712467eab4004583eb8fb7f89\

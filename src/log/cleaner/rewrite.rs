@@ -23,12 +23,15 @@ pub(super) struct Selection {
     count: i32,
     /// The timestamp of the first record that stays, and the largest of all that stay.
     timestamps: Option<(Timestamp, Timestamp)>,
+    /// Whether one of these records is too far from the first for a timestamp delta.
+    has_distant_timestamp: bool,
 }
 
 impl Selection {
     pub(super) fn clear(&mut self) {
         self.bits.clear();
         (self.len, self.count, self.timestamps) = (0, 0, None);
+        self.has_distant_timestamp = false;
     }
 
     /// Adds the next record of the batch.
@@ -42,8 +45,10 @@ impl Selection {
         if stays && let Some(word) = self.bits.last_mut() {
             *word |= 1 << bit;
             self.count += 1;
-            let (_, largest) = self.timestamps.get_or_insert((timestamp, NO_TIMESTAMP));
+            let (first, largest) = self.timestamps.get_or_insert((timestamp, NO_TIMESTAMP));
             *largest = timestamp.max(*largest);
+            self.has_distant_timestamp |=
+                timestamp.as_millis().checked_sub(first.as_millis()).is_none();
         }
     }
 
@@ -59,6 +64,9 @@ impl Selection {
 
     /// Replaces `out` with the batch of the records that stay. Returns `false` if it would exceed
     /// `max_bytes`, or a field would overflow.
+    ///
+    /// Deviation: Kafka always takes the first record that stays for the base timestamp, and lets a
+    /// delta wrap around. Here such a batch keeps its base timestamp, from which all deltas fit.
     pub(super) fn write(
         &self,
         batch: &RecordBatch<'_>,
@@ -68,7 +76,8 @@ impl Selection {
         out: &mut Vec<u8>,
     ) -> Result<bool, CleanerError> {
         let (first, max_timestamp) = self.timestamps.unwrap_or((NO_TIMESTAMP, NO_TIMESTAMP));
-        let base_timestamp = delete_horizon.unwrap_or(first);
+        let base = if self.has_distant_timestamp { batch.header().base_timestamp } else { first };
+        let base_timestamp = delete_horizon.unwrap_or(base);
         let header =
             BatchHeader { base_timestamp, max_timestamp, count: self.count, ..*batch.header() };
         let mut header_bytes = header.to_bytes();
