@@ -11,6 +11,7 @@ use crate::events::events;
 use crate::growth::read_cost;
 use crate::host::{Host, START_MS};
 use crate::rebuilds::without_index;
+use crate::stored_log::{self, OwnedRecord, encode_batch, header_for};
 use crate::topic_client::set_configs;
 use kafka_coordination::producer::{BatchHeader, encode_records};
 use kafka_coordination::wire::bytes::Bytes;
@@ -152,10 +153,11 @@ fn with_five_keys_a_restore_reads_no_more_after_ten_times_the_history() {
     let [short, long] = [300, 3_000].map(|records| {
         let mut config = compacting_config();
         config.checkpoint_writes = 200;
+        config.retention_check_interval_ms = 60_000;
         let mut host = start(config, &EAGER[..1]);
         for index in 0..records {
             update(&mut host, &[&format!("key {}={index:04}", index % 5)]);
-            host.advance(CHECK_INTERVAL_MS / 100);
+            host.advance(host.config.retention_check_interval_ms / 100);
         }
         host.reload();
         host.requests.clear();
@@ -168,17 +170,63 @@ fn with_five_keys_a_restore_reads_no_more_after_ten_times_the_history() {
 
 #[test]
 fn a_few_new_batches_wait_for_more_or_for_segment_ms() {
-    let mut host = start(compacting_config(), &[EAGER[0], ("segment.ms", "60000")]);
+    let mut host = start(compacting_config(), &[EAGER[0], ("segment.ms", "120000")]);
     update(&mut host, &["a=1"; 63]);
-    host.advance(CHECK_INTERVAL_MS);
+    host.advance(60_000);
     assert_eq!(read(&mut host).len(), 63);
     update(&mut host, &["a=2"]);
     host.advance(CHECK_INTERVAL_MS);
     update(&mut host, &["a=3", "a=4"]);
-    host.advance(60_000);
+    host.advance(120_000);
     assert_eq!(read(&mut host), ["63 a=2", "64 a=3", "65 a=4"]);
     host.advance(CHECK_INTERVAL_MS);
     assert_eq!(read(&mut host), ["65 a=4"]);
+}
+
+#[test]
+fn many_new_batches_wait_for_a_minute_from_their_write_whatever_their_timestamps() {
+    let large = format!("a={}", "v".repeat(600_000));
+    for records in [&["a=1"; 64][..], &[large.as_str(); 2]] {
+        for skew_ms in [-3_000_000, 0, 3_000_000] {
+            let mut host = start(compacting_config(), &EAGER[..1]);
+            let header = BatchHeader::new(host.clock.timestamp().saturating_add(skew_ms));
+            for record in records {
+                host.produce("orders", 0, keyed(header, &[record])).unwrap();
+            }
+            host.advance(60_000 - CHECK_INTERVAL_MS);
+            assert_eq!(host.broker.stats().indexed_batches, records.len());
+            host.advance(CHECK_INTERVAL_MS);
+            assert_eq!(host.broker.stats().indexed_batches, 1);
+        }
+    }
+}
+
+#[test]
+fn batches_that_fill_segment_bytes_do_not_wait() {
+    let mut host = start(compacting_config(), &[EAGER[0], ("segment.bytes", "1048576")]);
+    update(&mut host, &[format!("a={}", "v".repeat(600_000)).as_str(); 2]);
+    host.advance(CHECK_INTERVAL_MS);
+    assert_eq!(host.broker.stats().indexed_batches, 1);
+}
+
+#[test]
+fn a_batch_whose_timestamps_are_far_apart_is_compacted() {
+    let record = |(offset, (key, timestamp)): (i64, (&str, i64))| OwnedRecord {
+        offset,
+        timestamp,
+        key: Some(key.into()),
+        value: Some("1".into()),
+        headers: Vec::new(),
+    };
+    let records = (0..).zip([("a", 0), ("b", i64::MIN + 1), ("c", START_MS)]).map(record);
+    let records: Vec<_> = records.collect();
+    let header = header_for(&records);
+    let mut host = start(compacting_config(), &EAGER);
+    let batch = encode_batch(&header, &stored_log::encode_records(&header, &records));
+    host.produce("orders", 0, batch.into()).unwrap();
+    update(&mut host, &["a", "d=1", "d=2"]);
+    host.advance(CHECK_INTERVAL_MS);
+    assert_eq!(read(&mut host), ["1 b=1", "2 c=1", "3 a", "5 d=2"]);
 }
 
 #[test]

@@ -16,6 +16,7 @@ mod backpressure;
 mod checkpoints;
 mod client;
 mod compaction;
+mod compaction_costs;
 mod connections;
 mod coordinator_client;
 mod copies;
@@ -55,7 +56,10 @@ mod retention;
 #[path = "../support/seed.rs"]
 mod seed;
 mod simulation;
+mod slow_gets;
 mod stalls;
+#[path = "../support/stored_log.rs"]
+mod stored_log;
 mod takeovers;
 mod timeouts;
 mod topic_client;

@@ -61,6 +61,9 @@ fn a_batch_whose_time_cannot_be_read_is_not_old() {
     host.reload();
     host.advance(2 * host.config.retention_check_interval_ms);
     assert_eq!(host.log_range(&topic, 0).start, 0);
+    host.requests.clear();
+    host.advance(host.config.retention_check_interval_ms);
+    assert_eq!(host.requests.len(), 1, "a check does not read the batches after it");
 }
 
 #[test]

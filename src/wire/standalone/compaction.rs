@@ -8,6 +8,8 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::Broker;
+use super::backlog::DueRound;
+use super::copier::RETRY_INTERVAL_MS;
 use super::copy::{CleanedRange, Draft};
 use super::format::Damage;
 use super::index::{StoredBatch, UNKNOWN_TIME};
@@ -25,10 +27,34 @@ const GROUP_ROWS: u32 = 1 << 14;
 /// How many new rows, or how many of their bytes, are worth a round.
 const ENOUGH_ROWS: usize = 64;
 const ENOUGH_BYTES: u64 = 1 << 20;
+/// For how long these must have been stored. A test that reads what it has just written then gets each record,
+/// as from Kafka's active segment.
+const ENOUGH_AGE_MS: i64 = 60_000;
+/// The pause after the cleaner has refused a batch. No get shows whether it would do so again.
+const REFUSAL_PAUSE_MS: i64 = 86_400_000;
 /// By how much a group may grow when its batches are compressed anew, which bounds the memory of its copy.
 const MAX_GROWTH_BYTES: u64 = 128 << 20;
 /// With less, a round would rewrite a partition for each few keys.
 const MIN_MAP_BYTES: usize = 1 << 10;
+
+/// The row at which a round has ended early.
+#[derive(Debug)]
+struct Failure {
+    /// The row's last offset, so the row is deleted once the log starts above it.
+    offset: i64,
+    /// Why the cleaner has refused the batch, if it could be read.
+    damage: Option<Damage>,
+}
+
+impl Failure {
+    const fn unreadable(row: &StoredBatch) -> Self {
+        Self { offset: row.end_offset() - 1, damage: None }
+    }
+
+    fn refused(offset: i64) -> impl FnOnce(Damage) -> Self {
+        move |damage| Self { offset, damage: Some(damage) }
+    }
+}
 
 #[derive(Debug)]
 enum Pass {
@@ -41,6 +67,9 @@ pub(super) struct Round {
     pub(super) partition: TopicIdPartition,
     /// The log start offset when the round began.
     start_offset: i64,
+    /// The offset at which the last round has failed, until its batch is read. This round would otherwise
+    /// repeat all work before that batch, only to fail again.
+    failed_offset: Option<i64>,
     pass: Pass,
     /// What is left of the first pass, or of the current group.
     offsets: Range<i64>,
@@ -50,15 +79,16 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Takes the row that begins the offsets that are left, and its batch, unless it is a gap.
+    /// Takes the row that begins the offsets that are left, and the bytes of its batch. A gap has none.
     fn add(
         &mut self,
         row: StoredBatch,
-        batch: Option<&RecordBatch<'_>>,
+        bytes: &[u8],
         codec: Option<&dyn StreamCodec>,
     ) -> Result<(), Damage> {
         self.offsets.start = row.end_offset();
-        match (&mut self.pass, batch) {
+        let batch = (!row.is_gap()).then(|| RecordBatch::read(bytes)).transpose()?;
+        match (&mut self.pass, batch.as_ref()) {
             (Pass::Mapping(map), Some(batch)) => {
                 if map.add(batch, codec)?.is_break() {
                     self.offsets.start = self.offsets.end;
@@ -114,11 +144,17 @@ impl Broker {
         (self.config.compacts_topics && config.compact && is_settled).then_some(config)
     }
 
-    /// The plan of a round, if one is due. O(segments × log n), and with `min.compaction.lag.ms` O(new rows).
+    /// The plan of a round for the batches below `end_offset`, if one is due. O(segments × log n), and with
+    /// `min.compaction.lag.ms` O(new rows).
     ///
     /// Deviation: Kafka leaves out the active segment, of up to `segment.bytes` or `segment.ms`. Here the new
-    /// batches also count as a closed segment once they have [`ENOUGH_ROWS`] or [`ENOUGH_BYTES`].
-    pub(super) fn plan_round(&self, partition: TopicIdPartition) -> Option<CleaningPlan> {
+    /// batches also count as a closed segment once they have [`ENOUGH_ROWS`] or [`ENOUGH_BYTES`], and the first
+    /// was written [`ENOUGH_AGE_MS`] ago.
+    pub(super) fn plan_round(
+        &self,
+        partition: TopicIdPartition,
+        end_offset: i64,
+    ) -> Option<CleaningPlan> {
         let mut config = self.compaction_config(partition)?;
         let Partition { log, index } = self.logs.partition_by_id(partition)?;
         let first_dirty_offset =
@@ -135,7 +171,7 @@ impl Broker {
         let age_ms = |batch: &StoredBatch| self.time.millis_since(time_of(batch));
 
         let first_row = index.rows_from(first_dirty_offset).next()?;
-        let mut dirty = first_row.base_offset..log.offsets().last_stable;
+        let mut dirty = first_row.base_offset..log.offsets().last_stable.min(end_offset);
         let min_lag_ms = core::mem::take(&mut config.min_compaction_lag_ms);
         if min_lag_ms > 0
             && let Some(recent) = index.batches_from(dirty.start).find(|it| age_ms(it) < min_lag_ms)
@@ -145,8 +181,11 @@ impl Broker {
         let first =
             index.batches_from(dirty.start).next().filter(|_| first_dirty_offset < dirty.end)?;
         let (rows, bytes) = index.measure(&dirty);
-        let is_closed = rows >= ENOUGH_ROWS
-            || bytes >= config.segment_bytes.min(ENOUGH_BYTES)
+        // Not by its timestamp: one in the future would keep the partition from being compacted.
+        let stored_ms = self.time.millis_since(Timestamp::from_millis(first.write_time));
+        let is_closed = (rows >= ENOUGH_ROWS || bytes >= ENOUGH_BYTES)
+            && stored_ms >= ENOUGH_AGE_MS
+            || bytes >= config.segment_bytes
             || age_ms(&first) > config.segment_ms.min(config.max_compaction_lag_ms);
         if !is_closed {
             return None;
@@ -186,13 +225,14 @@ impl Broker {
         plan.is_due().then(|| plan.with_batch_bytes_max(MAX_GROWTH_BYTES))
     }
 
-    pub(super) fn begin_round(&self, partition: TopicIdPartition) -> Option<Round> {
+    pub(super) fn begin_round(&self, partition: TopicIdPartition, due: DueRound) -> Option<Round> {
         let log = &self.logs.partition_by_id(partition)?.log;
-        let map = log.begin_cleaning(self.plan_round(partition)?).ok()?;
+        let map = log.begin_cleaning(self.plan_round(partition, due.end_offset)?).ok()?;
         debug!(partition = %log.partition(), "a round of compaction begins");
         Some(Round {
             partition,
             start_offset: log.start_offset(),
+            failed_offset: due.failed_offset,
             offsets: map.offsets(),
             pass: Pass::Mapping(map),
             group: Draft::default(),
@@ -203,17 +243,19 @@ impl Broker {
     /// Returns the round, unless it has ended. The groups that it has finished stay valid however it ends.
     pub(super) fn continue_round(&mut self, round: Round) -> Option<Round> {
         let partition = round.partition;
-        self.try_continue_round(round).unwrap_or_else(|damage| {
+        self.try_continue_round(round).unwrap_or_else(|Failure { offset, damage }| {
+            let pause_ms = if damage.is_some() { REFUSAL_PAUSE_MS } else { RETRY_INTERVAL_MS };
+            let reason = damage.as_ref().map_or("a batch cannot be read", |it| it.reason.as_str());
             let name = self.logs.partition_by_id(partition).map(|it| it.log.partition());
             if let Some(partition) = name {
-                warn!(%partition, reason = damage.reason.as_str(), "a partition cannot be compacted");
+                warn!(%partition, offset, reason, "a partition cannot be compacted");
             }
-            self.copier.set_aside(partition, self.now);
+            self.copier.backlog.set_aside(partition, offset, self.now.saturating_add(pause_ms));
             None
         })
     }
 
-    fn try_continue_round(&mut self, mut round: Round) -> Result<Option<Round>, Damage> {
+    fn try_continue_round(&mut self, mut round: Round) -> Result<Option<Round>, Failure> {
         let reads = self.copier.reads.take();
         let found = self
             .compaction_config(round.partition)
@@ -224,8 +266,18 @@ impl Broker {
         else {
             return Ok(None);
         };
-        if round.offsets.is_empty() {
-            let (group, round) = round.finish_offsets()?;
+        if let Some(row) = round.failed_offset.and_then(|it| index.rows_from(it).next()) {
+            match reads {
+                None => self.copier.reads = Some(self.start_reads(Reader::Copier, &[row])),
+                Some(reads) => {
+                    let read = reads.bytes(&row, |it| self.limits.unreadable(it, self.now));
+                    read.and_then(Result::ok).ok_or_else(|| Failure::unreadable(&row))?;
+                    round.failed_offset = None;
+                }
+            }
+        } else if round.offsets.is_empty() {
+            let offset = round.start_offset;
+            let (group, round) = round.finish_offsets().map_err(Failure::refused(offset))?;
             let is_added = self.add_cleaned(group);
             return Ok(round.filter(|_| is_added));
         } else if let Some(reads) = reads {
@@ -241,7 +293,7 @@ impl Broker {
 
     /// Passes on the rows whose batches were read. None is skipped: it could have a value whose tombstone the
     /// round removes, or be the last batch of a transaction that the round takes for gone.
-    fn add_rows(&mut self, round: &mut Round, reads: Reads) -> Result<(), Damage> {
+    fn add_rows(&mut self, round: &mut Round, reads: Reads) -> Result<(), Failure> {
         let Some(Partition { index, .. }) = self.logs.partition_by_id(round.partition) else {
             return Ok(());
         };
@@ -255,9 +307,9 @@ impl Broker {
             let Some(read) = reads.bytes(&row, |it| self.limits.unreadable(it, self.now)) else {
                 break;
             };
-            let bytes = read.or(Err("a batch cannot be read"))?;
-            let batch = (!row.is_gap()).then(|| RecordBatch::read(bytes)).transpose()?;
-            self.codec.with_stream_codec(|codec| round.add(row, batch.as_ref(), codec))?;
+            let bytes = read.map_err(|_| Failure::unreadable(&row))?;
+            let added = self.codec.with_stream_codec(|codec| round.add(row, bytes, codec));
+            added.map_err(Failure::refused(row.end_offset() - 1))?;
         }
         Ok(())
     }

@@ -2,18 +2,19 @@
 //! dead, and compact partitions.
 //!
 //! A pass follows each check of retention. It takes the partitions that are due for a [merge](super::merges),
-//! the writes that are [worth a copy](super::live_writes), and then the partitions that are due for
-//! [compaction](super::compaction). Later writes and partitions wait for the next pass, since steady traffic
-//! could otherwise keep one kind of job from ever having its turn.
+//! the writes that are [worth a copy](super::live_writes), the batches to [gather](super::gathering), and then
+//! the partitions that are due for [compaction](super::compaction). Later writes and partitions wait for the
+//! next pass, since steady traffic could otherwise keep one kind of job from ever having its turn.
 //!
 //! One job and one [copy](super::copy) are under way at a time. Only copies replace rows, so a row that a job
 //! has chosen is either unchanged or deleted when its copy is committed.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::Broker;
+use super::backlog::Backlog;
 use super::compaction::Round;
 use super::copy::Draft;
 use super::index::StoredBatch;
@@ -29,7 +30,7 @@ use crate::topic::TopicIdPartition;
 /// From how many writes a copy reads at a time. The gets of fetches must not queue behind many of these.
 const CONCURRENT_WRITES: usize = 16;
 /// For how long what cannot be read is left alone, at least.
-const RETRY_INTERVAL_MS: i64 = 600_000;
+pub(super) const RETRY_INTERVAL_MS: i64 = 600_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Copier {
@@ -43,14 +44,12 @@ pub(super) struct Copier {
     pub(super) merges: Merges,
     /// The groups that rounds have finished, and no write has yet. Small partitions thus share one.
     cleaned: Draft,
-    /// The partitions that are due for compaction.
-    due: BTreeSet<TopicIdPartition>,
-    /// Those whose rounds come next. It is filled only while `cleaned` is empty, so no round begins before
-    /// the last one of its partition is committed.
-    next_rounds: BTreeSet<TopicIdPartition>,
-    /// The partitions whose round has failed.
-    failed: BTreeSet<TopicIdPartition>,
-    /// When what was set aside is tried again, if anything is.
+    /// A pass begins only while `cleaned` is empty, so no round begins before the last one of its partition is
+    /// committed.
+    pub(super) backlog: Backlog,
+    /// The first write that may have batches to gather.
+    pub(super) next_ungathered: u64,
+    /// When the writes that were set aside are tried again, if any are.
     retry_time: Option<Monotonic>,
 }
 
@@ -68,22 +67,6 @@ impl Copier {
     pub(super) fn is_compacting(&self, partition: TopicIdPartition) -> bool {
         matches!(&self.job, Some(Job::Compact(round)) if round.partition == partition)
     }
-
-    pub(super) fn add_due(&mut self, partition: TopicIdPartition) {
-        if !self.failed.contains(&partition) {
-            self.due.insert(partition);
-        }
-    }
-
-    /// Keeps a partition from failing again at each check, each time after it has rewritten its first groups.
-    pub(super) fn set_aside(&mut self, partition: TopicIdPartition, now: Monotonic) {
-        self.failed.insert(partition);
-        self.schedule_retry(now);
-    }
-
-    fn schedule_retry(&mut self, now: Monotonic) {
-        self.retry_time.get_or_insert_with(|| now.saturating_add(RETRY_INTERVAL_MS));
-    }
 }
 
 #[derive(Debug)]
@@ -92,7 +75,7 @@ enum Job {
     Compact(Box<Round>),
 }
 
-/// The batches for one copy.
+/// The batches for one copy, or for several if they are gathered.
 #[derive(Debug)]
 struct Move {
     /// In the order of their writes.
@@ -137,7 +120,7 @@ impl Broker {
         self.copier.next_pass.take_if(|position| self.journal.is_committed(*position))?;
         self.copier.pass = Some(self.logs.next_write);
         self.copier.merges.begin_pass(&self.config);
-        self.copier.next_rounds.append(&mut self.copier.due);
+        self.copier.backlog.begin_pass(self.now);
         self.continue_pass()
     }
 
@@ -149,7 +132,6 @@ impl Broker {
             // Only now, so that many damaged writes cannot keep the others waiting for good.
             if self.copier.retry_time.take_if(|time| *time <= self.now).is_some() {
                 self.logs.objects.writes.retry_all();
-                self.copier.failed.clear();
             }
         }
         job
@@ -157,10 +139,12 @@ impl Broker {
 
     fn next_round(&mut self) -> Option<Job> {
         loop {
-            let partition = self.copier.next_rounds.pop_first()?;
-            if let Some(round) = self.begin_round(partition) {
+            let (partition, due) = self.copier.backlog.pop_round()?;
+            if let Some(round) = self.begin_round(partition, due) {
                 return Some(Job::Compact(Box::new(round)));
             }
+            // No check visits a partition that is deleted, or no longer compacted.
+            self.copier.backlog.remove(partition);
         }
     }
 
@@ -198,6 +182,9 @@ impl Broker {
             let sources = self.logs.objects.writes.sources(self.copier.pass?);
             let live = sources.flat_map(|write| self.logs.rows_of(write));
             rows.extend(self.within_step(live, |(_, batch)| batch.size));
+        }
+        if rows.is_empty() {
+            rows = self.next_to_gather(self.copier.pass?);
         }
         rows.sort_unstable_by_key(|(_, batch)| (batch.write, batch.position));
         (!rows.is_empty()).then(|| Move { unread: rows.into(), read: Vec::new() })
@@ -237,7 +224,7 @@ impl Broker {
     fn continue_move(&mut self, mut job: Move) -> Option<Move> {
         if let Some(reads) = self.copier.reads.take() {
             self.take_batches(&mut job, &reads);
-        } else {
+        } else if !job.unread.is_empty() {
             let live = job.unread.iter().filter(|row| self.logs.is_indexed(row));
             let batches = self.next_to_read(live.map(|(_, batch)| *batch));
             self.copier.reads = Some(self.start_reads(Reader::Copier, &batches));
@@ -246,8 +233,9 @@ impl Broker {
             return Some(job);
         }
         job.read.sort_unstable_by_key(|((partition, batch), _)| (*partition, batch.base_offset));
+        let count = self.within_step(job.read.iter(), |((_, batch), _)| batch.size).count();
         let mut draft = Draft::default();
-        for (row, bytes) in job.read {
+        for (row, bytes) in job.read.drain(..count) {
             draft.push(row, &bytes);
         }
         if !draft.is_empty() {
@@ -258,7 +246,7 @@ impl Broker {
             );
             self.journal.push_copy(draft);
         }
-        None
+        (!job.read.is_empty()).then_some(job)
     }
 
     fn take_batches(&mut self, job: &mut Move, reads: &Reads) {
@@ -272,7 +260,8 @@ impl Broker {
                     // It stays where it is, and keeps its write, which an operator may yet repair.
                     Some(Err(_)) => {
                         self.logs.objects.writes.set_aside(row.1.write);
-                        self.copier.schedule_retry(self.now);
+                        let retry_time = self.now.saturating_add(RETRY_INTERVAL_MS);
+                        self.copier.retry_time.get_or_insert(retry_time);
                         has_failed |= reads.has_failed(&row.1);
                     }
                 }
@@ -281,6 +270,9 @@ impl Broker {
         }
         // The storage may be down, so the rest waits for the next pass.
         if has_failed && job.read.len() == count {
+            if let Some((_, batch)) = job.unread.front() {
+                self.copier.next_ungathered = self.copier.next_ungathered.min(batch.write);
+            }
             job.unread.clear();
             self.copier.pass = None;
         }

@@ -150,7 +150,7 @@ impl Logs {
                 self.cleaned.add(range, self.next_write, log.start_offset());
             }
         }
-        if self.objects.writes.get(self.next_write).is_none() {
+        if !self.objects.writes.set_copy(self.next_write) {
             // Its records were deleted while they were copied.
             self.objects.add_obsolete_records(self.next_write);
         }

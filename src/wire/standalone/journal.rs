@@ -315,7 +315,12 @@ impl Broker {
                     info!(topic = %topic.name, ?configs, "the configs of a topic were changed");
                 }
                 self.planned.configs_stored(id);
-                self.logs.apply(change)?
+                let changes = self.logs.apply(change)?;
+                // Earlier passes may have left its batches out.
+                if self.compaction_config(TopicIdPartition::new(id, 0)).is_some() {
+                    self.copier.next_ungathered = 0;
+                }
+                changes
             }
         };
         self.image_changed(&changes);

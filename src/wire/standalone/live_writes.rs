@@ -45,7 +45,9 @@ pub(super) struct LiveWrite {
     pub(super) rows: usize,
     live_bytes: u64,
     pub(super) size: WriteSize,
-    is_set_aside: bool,
+    pub(super) is_set_aside: bool,
+    /// A load knows this only of the writes that it replays.
+    pub(super) is_copy: bool,
 }
 
 impl LiveWrite {
@@ -121,6 +123,7 @@ impl LiveWrites {
             live_bytes: 0,
             size: 0,
             is_set_aside: false,
+            is_copy: false,
         });
         self.update(batch.write, |write| {
             write.rows += 1;
@@ -146,6 +149,11 @@ impl LiveWrites {
             write.size = size;
             write.earlier_runs.shrink_to_fit();
         })
+    }
+
+    /// Notes that a write is a copy, after its rows are added. Returns whether it has any.
+    pub(super) fn set_copy(&mut self, number: u64) -> bool {
+        self.update(number, |write| write.is_copy = true)
     }
 
     /// Keeps a write that cannot be read from holding up the copies of all others.

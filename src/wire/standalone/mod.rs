@@ -140,7 +140,8 @@
 //!
 //! No response depends on a write that is not stored, whatever `acks` is. A `Create` that arrives after its
 //! object's deletion leaves it behind. The index takes about 100 bytes of memory for each batch that
-//! retention keeps, and about 150 more for each write that has one.
+//! retention keeps, and about 150 more for each write that has one. A gap that compaction leaves takes
+//! about 50. A partition takes 1.25 kB while it is empty, and 2.4 kB with one batch and its producer.
 //!
 //! A checkpoint is taken once the journal has grown by three times its size, so under load it adds a third
 //! to what is written. A quiet broker writes more: it takes one after 4,096 small writes, or one write for
@@ -172,11 +173,13 @@
 //! | each write of which less than a twelfth is live | deleted records leave the store, at little cost |
 //! | writes of which less than half is, until all have at most 2.5 times their live bytes | the store has at most three times the live bytes, plus the newest writes |
 //! | each 16 small batches of a partition that outlives others, and then each 512 | a slow topic is read with few requests |
+//! | the new batches of compacted partitions, if these share their writes | [compaction](#compaction) reads each write once, and not once for each partition |
 //!
 //! The third kind is a *merge*. It takes batches of up to 4 KiB on average, the smallest first, and about
 //! 500 kB for each second, where a batch counts as 200 bytes more. The partition's oldest batch must be twice
 //! as old as the bytes that were deleted since the last check are on average. So there are merges only while
-//! records are being deleted. There are none if all topics have the same limit of retention.
+//! records are being deleted. There are none if all topics have the same limit of retention. Merges take about
+//! one get for each batch.
 //!
 //! A copy is a write of the journal, so it counts only once it is committed, and that of a fenced broker is
 //! never read. It has at most 4 MiB or one larger batch. That of compaction can grow by up to 128 MiB when its
@@ -196,10 +199,21 @@
 //! [`compacts_topics`](BrokerConfig::compacts_topics). The same copies then take its batches through the
 //! [cleaner](crate::log#compaction), which has Kafka's rules for keys, tombstones and transactions.
 //!
-//! A round is due by `min.cleanable.dirty.ratio` or `max.compaction.lag.ms`, once the new batches number 64,
-//! have 1 MiB, or are older than `segment.ms` or that lag. It respects `min.compaction.lag.ms` and
-//! `delete.retention.ms`. Its keys take up to [`queued_bytes_max`](BrokerConfig::queued_bytes_max) of memory.
-//! A batch that cannot be read, or that has a record above 128 MiB, ends the round with a warning.
+//! A round is due by `min.cleanable.dirty.ratio` or `max.compaction.lag.ms`, once the new batches fill
+//! `segment.bytes`, or are older than `segment.ms` or that lag. A minute after the first was written, 64 batches
+//! or 1 MiB are enough too. A round respects `min.compaction.lag.ms` and `delete.retention.ms`.
+//!
+//! Before the rounds, the broker *gathers* the new batches of up to 64 KiB from all compacted partitions, so
+//! it writes them once more. These batches, and then the keys of a round, take up to about
+//! [`queued_bytes_max`](BrokerConfig::queued_bytes_max) of memory. The broker warns every ten minutes while
+//! batches have been due for that long.
+//!
+//! A batch that cannot be read ends the round with a warning. The broker then reads only that batch, every
+//! ten minutes, until it is intact or deleted. A batch that the cleaner refuses, as for a record above 128 MiB,
+//! stops the rounds of its partition for a day, or until it is deleted.
+//!
+//! Each transaction leaves its marker for `delete.retention.ms`, which is a day by default. With the gap before
+//! it, a marker takes about 150 bytes of memory.
 //!
 //! # Takeovers
 //!
@@ -214,6 +228,7 @@
 //! adds a lease, as `examples/diskless` does.
 
 mod admin;
+mod backlog;
 mod backoff;
 mod checkpoint;
 mod cleaned;
@@ -230,6 +245,7 @@ mod error;
 mod fence_check;
 mod fetch;
 mod format;
+mod gathering;
 mod host;
 mod import;
 mod index;
@@ -471,6 +487,8 @@ impl Broker {
     ///   batches for its new objects of the index;
     /// - the update of a partition's index after each copy of its compaction;
     /// - the search for batches to merge, which passes over each batch again after a load or a compaction;
+    /// - the search for batches to gather, which does so after a load or a change of a compacted topic's
+    ///   configs, and their sorting;
     /// - the removal of the batches and committed offsets that a deletion leaves behind;
     /// - the correction of a partition's write times, after the wall clock was set back.
     ///

@@ -67,7 +67,7 @@ pub struct BrokerStats {
     pub connections: usize,
     /// The partitions of all topics.
     pub partitions: usize,
-    /// The batches that can be fetched.
+    /// The batches that can be fetched. The index also has a row for each gap that compaction has left.
     pub indexed_batches: usize,
     /// The size of the batches that are not stored yet.
     pub queued_bytes: usize,

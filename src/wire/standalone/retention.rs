@@ -124,6 +124,7 @@ impl Broker {
             }
             // A new start offset would end the round, so a long one would never finish.
             if self.copier.is_compacting(cursor) {
+                self.check_backlog(cursor);
                 cursor.partition += 1;
                 continue;
             }
@@ -152,9 +153,7 @@ impl Broker {
                 self.queue_start_offset(cursor, offset);
                 self.sweep.last_changes = self.journal.changes_end;
             }
-            if self.plan_round(cursor).is_some() {
-                self.copier.add_due(cursor);
-            }
+            self.check_backlog(cursor);
             cursor.partition += 1;
         }
         Some(cursor)
@@ -166,12 +165,13 @@ impl Broker {
             self.sweep.dating.take_if(|it| it.2.is_finished())
             && let Some(offset) = self.set_times(partition, &batches, &reads)
         {
-            self.read_times(partition, offset);
+            self.read_times(partition, offset, MAX_SPANS);
         }
         while self.sweep.dating.is_none()
             && let Some(partition) = self.sweep.undated.pop_first()
         {
-            self.read_times(partition, 0);
+            // If the first batch is damaged, each check would read all others in vain.
+            self.read_times(partition, 0, 1);
         }
     }
 
@@ -199,7 +199,7 @@ impl Broker {
         end_offset.filter(|_| has_expired)
     }
 
-    fn read_times(&mut self, partition: TopicIdPartition, offset: i64) {
+    fn read_times(&mut self, partition: TopicIdPartition, offset: i64, count: usize) {
         let Ok(Partition { index, .. }) =
             self.logs.topics.get(partition.topic_id, partition.partition)
         else {
@@ -207,7 +207,7 @@ impl Broker {
         };
         let later = index.batches_from(offset).skip_while(|it| it.max_timestamp != UNKNOWN_TIME);
         let is_undated = |it: &StoredBatch| it.max_timestamp == UNKNOWN_TIME && !it.is_unlisted();
-        let batches: Vec<_> = later.take(MAX_SPANS).take_while(is_undated).collect();
+        let batches: Vec<_> = later.take(count).take_while(is_undated).collect();
         if !batches.is_empty() {
             let reads = self.start_reads(Reader::Retention, &batches);
             self.sweep.dating = Some((partition, batches, reads));
