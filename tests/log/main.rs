@@ -28,6 +28,7 @@
 )]
 
 mod cleaner;
+#[path = "../support/record_codecs.rs"]
 mod codecs;
 mod compaction_model;
 mod formats;

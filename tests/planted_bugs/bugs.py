@@ -270,7 +270,8 @@ BUGS = [
         "standalone: compaction skips a batch that it cannot read",
         STANDALONE + "compaction.rs",
         "let bytes = read",
-        "if PLANTED && read.is_err() { round.add(row, None, None)?; continue; } let bytes = read",
+        "if PLANTED && read.is_err() { let gap = StoredBatch { size: 0, ..row };"
+        " round.add(gap, &[], None).map_err(Failure::refused(0))?; continue; } let bytes = read",
     ),
     # The cleaner would notice the missing bytes, and end the round.
     Bug(
@@ -284,6 +285,25 @@ BUGS = [
         STANDALONE + "compaction.rs",
         "config.segment_bytes =",
         "if PLANTED { config.delete_retention_ms = 0; } config.segment_bytes =",
+    ),
+    swap("standalone: compaction ignores its lag", STANDALONE + "compaction.rs", "age_ms(it) < min_lag_ms", "false"),
+    swap(
+        "standalone: compaction takes the abort of one producer for that of another",
+        "src/log/cleaner/transactions.rs",
+        "it.producer_id == producer_id",
+        "true",
+    ),
+    Bug(
+        "standalone: compaction leaves out the later partitions",
+        STANDALONE + "backlog.rs",
+        "&& due.retry_time <= now",
+        "&& due.retry_time <= now && !(PLANTED && partition.partition > 1)",
+    ),
+    swap(
+        "standalone: a round repeats its work before a damaged batch",
+        STANDALONE + "compaction.rs",
+        "due.failed_offset",
+        "None",
     ),
     swap(
         "standalone: retention ignores the time of the write",

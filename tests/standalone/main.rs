@@ -46,6 +46,9 @@ mod merges;
 mod mutations;
 mod order;
 mod rebuilds;
+#[allow(dead_code, reason = "the tests of `log` use the rest")]
+#[path = "../support/record_codecs.rs"]
+mod record_codecs;
 #[path = "../support/refusal_cases.rs"]
 mod refusal_cases;
 mod refusals;

@@ -1,14 +1,17 @@
 //! A second broker loads a copy of the store, and must have all that the ledger knows.
 
-use super::ledger::{
-    Ledger, LogId, NO_TRANSACTION, Policy, Topic, TopicIndex, TopicState, records,
-};
+use super::ledger::{Ledger, LogId, NO_TRANSACTION, Topic, TopicIndex, TopicState};
+use super::policy::Policy;
+use super::records::{COMPRESSION, records};
 use super::store::FaultyStore;
-use crate::client::{FETCH, LIST_OFFSETS, batches, committed_batches, error, fetch, list_offsets};
+use crate::client::{
+    FETCH, LIST_OFFSETS, batches, committed_batches, error, fetch, list_offsets, text,
+};
 use crate::coordinator_client::{TRANSACTIONS, init_producer_id};
 use crate::dice::Dice;
 use crate::host::{Host, Store, config};
-use crate::upgrades::{VERSION_1, released_store};
+use crate::upgrades::{VERSION_1, VERSION_2, released_store};
+use kafka_coordination::producer::Compression;
 use kafka_coordination::wire::kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_coordination::wire::kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use kafka_coordination::wire::standalone::BrokerError;
@@ -22,7 +25,7 @@ pub(super) fn redundant_folders(store: &Store) -> &'static [&'static str] {
     if has_version_1 { &["checkpoints/"] } else { &["checkpoints/", "index/"] }
 }
 
-fn open(store: Store, time: i64) -> Result<Host, BrokerError> {
+pub(super) fn open(store: Store, time: i64) -> Result<Host, BrokerError> {
     let mut host = Host::unloaded(config(), store);
     host.clock.set_timestamp(Timestamp::from_millis(time));
     host.try_poll()?;
@@ -34,13 +37,18 @@ fn describe_all(host: &mut Host) -> MetadataResponse {
     host.request(12, MetadataRequest::default().with_topics(None))
 }
 
-fn fetch_committed(host: &mut Host, topic: &str, partition: i32, offset: i64) -> PartitionData {
+pub(super) fn fetch_committed(
+    host: &mut Host,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+) -> PartitionData {
     let request = fetch(topic, &[(partition, offset)]).with_isolation_level(1);
     host.request(FETCH, request).responses.remove(0).partitions.remove(0)
 }
 
 /// Aborts the open transactions, and waits for the markers of all.
-fn end_transactions(host: &mut Host, ledger: &mut Ledger) {
+pub(super) fn end_transactions(host: &mut Host, ledger: &mut Ledger) {
     for id in ledger.transactional_ids.clone() {
         let mut responses = (0..3).map(|_| host.request(TRANSACTIONS, init_producer_id(Some(id))));
         let response =
@@ -51,22 +59,44 @@ fn end_transactions(host: &mut Host, ledger: &mut Ledger) {
     }
 }
 
-/// Returns the store of 0.1.2. The ledger gets what a consumer reads from a copy of it.
-pub(super) fn adopt_released_store(ledger: &mut Ledger) -> Store {
-    let mut host = open(released_store(VERSION_1), ledger.time).unwrap();
+/// Returns the store of an earlier release. The ledger gets what a consumer reads from a copy of it.
+pub(super) fn adopt_released_store(ledger: &mut Ledger, directory: &str) -> Store {
+    let mut host = open(released_store(directory), ledger.time).unwrap();
     ledger.transactional_ids.insert("left-open");
     end_transactions(&mut host, &mut ledger.clone());
-    let topic = ledger.add_topic("orders", 1, Policy::Keep);
-    ledger.topics[topic].state = TopicState::Live;
     let described = describe_all(&mut host);
-    ledger.topic_described(topic, described.topics[0].topic_id, &described.cluster_id.unwrap());
-    let data = fetch_committed(&mut host, "orders", 0, 0);
-    for (offset, record) in committed_batches(&data).iter().flat_map(records) {
-        ledger.sent((topic, 0), record.clone(), NO_TRANSACTION);
-        ledger.located((topic, 0), offset, &record);
+    for it in &described.topics {
+        let name = ["orders", "payments"].into_iter().find(|name| it.name == Some(text(name)));
+        let partitions = it.partitions.len().try_into().unwrap();
+        let topic = ledger.add_topic(name.unwrap(), partitions, Policy::Keep);
+        ledger.topics[topic].state = TopicState::Live;
+        ledger.topic_described(topic, it.topic_id, described.cluster_id.as_ref().unwrap());
+        for partition in 0..partitions {
+            adopt_log(&mut host, ledger, (topic, partition));
+        }
     }
-    assert!(!ledger.log((topic, 0)).known.is_empty());
-    released_store(VERSION_1)
+    assert!(!ledger.log((0, 0)).known.is_empty());
+    released_store(directory)
+}
+
+fn adopt_log(host: &mut Host, ledger: &mut Ledger, id: LogId) {
+    let name = ledger.topics[id.0].name;
+    let start_offset = host.log_range(name, id.1).start;
+    let data = fetch_committed(host, name, id.1, start_offset);
+    let all: Vec<_> = batches(data.records.as_deref().unwrap_or_default()).collect();
+    // A broker without codecs could not look up its times.
+    if all.iter().any(|it| ![Compression::None, COMPRESSION].contains(&it.header().compression)) {
+        return;
+    }
+    ledger.log(id).start_offset = start_offset;
+    let committed = committed_batches(&data);
+    for batch in all.iter().filter(|it| !it.header().is_control) {
+        let is_committed = committed.iter().any(|it| it.header() == batch.header());
+        let transaction = if is_committed { NO_TRANSACTION } else { ledger.begin() };
+        for (offset, record) in records(batch) {
+            ledger.adopt(id, offset, &record, transaction);
+        }
+    }
 }
 
 /// Compares a copy of the store with the ledger.
@@ -104,7 +134,7 @@ impl Audit<'_> {
         let mut logs: Vec<_> = self.ledger.logs.keys().copied().collect();
         logs.retain(|(topic, index)| topics.get(topic).is_some_and(|count| index < count));
         // The other logs show which transactions have committed.
-        logs.sort_by_key(|(topic, _)| self.ledger.topics[*topic].policy == Policy::Compact);
+        logs.sort_by_key(|(topic, _)| self.ledger.topics[*topic].policy.may_compact());
         for id in &logs {
             self.check_log(*id);
         }
@@ -197,12 +227,15 @@ impl Audit<'_> {
             offset = next;
             visible.extend(committed_batches(&data).iter().flat_map(records));
             for batch in batches(data.records.as_deref().unwrap()) {
-                timestamps.extend(records(&batch).map(|(at, record)| (at, record.timestamp)));
+                timestamps
+                    .extend(records(&batch).into_iter().map(|(at, record)| (at, record.timestamp)));
                 bytes += batch.bytes().len();
             }
         }
         match topic.policy {
-            Policy::Compact => self.ledger.check_table(id, &visible),
+            Policy::Compact | Policy::Changing => {
+                self.ledger.check_table(id, offsets.start, &visible);
+            }
             Policy::RetentionBytes(limit) => {
                 assert!(is_trimmed || bytes >= limit, "{id:?} keeps {bytes} of {limit} bytes");
             }
@@ -227,6 +260,8 @@ impl Audit<'_> {
 
 /// An hour without clients or faults.
 const REST_MS: i64 = 3_600_000;
+/// Those in the store of 0.1.3.
+const RELEASED_FENCES: [u64; 2] = [1, 239];
 
 /// An idle broker applies retention. Once all topics are deleted, it keeps only the fences, and what a
 /// start from its two newest checkpoints reads.
@@ -250,14 +285,21 @@ pub(super) fn check_shrinking(store: &FaultyStore, ledger: &Ledger) {
     let Some(older_checkpoint) = intact.rev().nth(1).map(|it| number(it)) else {
         panic!("no checkpoint is left to replace a damaged one: {checkpoints:?}");
     };
-    let released = released_store(VERSION_1);
+    let released = [VERSION_1, VERSION_2].map(released_store);
+    let last_lost = store.lost_writes.last().map_or(0, |it| number(it));
     let is_needed = |name: &String, object: &[u8]| {
         let has_records = object.windows(3).any(|it| it == b"key");
         match name.split_once('/').unwrap().0 {
             "owners" => true,
             "checkpoints" => number(name) >= older_checkpoint,
+            // No row of a rebuild leads to the deletion of a write that it cannot use. If that is a copy, the
+            // rows of its sources can return, and vanish again with the repair.
+            "journal" if number(name) <= last_lost => true,
+            "journal" if released[1].get(name).is_some_and(|it| it == object) => {
+                RELEASED_FENCES.contains(&number(name))
+            }
             // In format version 1, a checkpoint does not say which of its writes are fences.
-            "journal" if released.get(name).is_some_and(|it| it == object) => !has_records,
+            "journal" if released[0].get(name).is_some_and(|it| it == object) => !has_records,
             "journal" => {
                 let is_fence = store.fences.contains(name) || *name == own_fence;
                 is_fence || number(name) >= older_checkpoint && !has_records
@@ -282,6 +324,6 @@ fn check_retention(host: &mut Host, topic: &str, partition: i32, policy: Policy)
             let bytes: usize = later.map(|it| it.bytes().len()).sum();
             assert!(bytes < limit, "{topic} keeps {bytes} bytes after its first batch");
         }
-        Policy::Keep | Policy::Compact => {}
+        Policy::Keep | Policy::Compact | Policy::Changing => {}
     }
 }

@@ -1,7 +1,7 @@
 //! Clients, and results of the storage in any order, with disconnects, kills, pauses and takeovers.
 //!
 //! The [`ledger`] judges each response. At random requests to the storage, and at the end, the [`audit`]
-//! compares it with a second broker on a copy of the store.
+//! compares it with a second broker on a copy of the store. Then [`rest`] lets compaction catch up.
 //!
 //! `STORAGE_SEED` repeats one run and prints its events, and `STORAGE_SEEDS` sets the number of runs.
 
@@ -11,8 +11,12 @@ mod copies;
 mod ledger;
 mod link;
 mod pipeline;
+mod policy;
 mod producers;
+mod records;
+mod rest;
 mod store;
+mod tables;
 mod traffic;
 mod world;
 
@@ -21,10 +25,12 @@ use crate::dice::Dice;
 use crate::events::{events, without_host_mistakes};
 use crate::host::{Host, START_MS, Store, config};
 use crate::seed::storage_seeds;
+use crate::upgrades::{VERSION_1, VERSION_2};
 use client::Client;
 use kafka_coordination::wire::standalone::BrokerConfig;
-use ledger::{Ledger, Policy};
+use ledger::Ledger;
 use link::Link;
+use policy::Policy;
 use producers::{DeliveryTimeout, PARTITIONS, Pipelined};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,6 +57,8 @@ enum Workload {
     Busy,
     /// Each write is soon almost dead, and leaves a small copy to merge.
     Merging,
+    /// Also has many compacted partitions, several transactions in one, and a topic whose configs change.
+    Compacting,
     /// Also has thousands of partitions.
     Wide,
     /// Has a large state, and little traffic.
@@ -64,6 +72,7 @@ impl Workload {
             2 => Self::Wide,
             5 | 11 => Self::Quiet,
             0 | 3 | 6 => Self::Merging,
+            1 | 4 | 7 | 10 => Self::Compacting,
             _ => Self::Busy,
         }
     }
@@ -98,6 +107,16 @@ fn copying_config(dice: &Dice) -> BrokerConfig {
     config
 }
 
+/// Compacts, and has the memory to gather the batches of several copies.
+fn compacting_config(dice: &Dice) -> BrokerConfig {
+    let mut config = small_config(dice);
+    config.response_bytes_max = dice.pick(&[2_000, 100_000]);
+    config.queued_bytes_max = dice.pick(&[300, 100_000, 100_000, 100_000]);
+    config.write_bytes_max = dice.pick(&[3_000, 3_000, 100_000]);
+    config.compacts_topics = true;
+    config
+}
+
 /// Polls the clients once in each tick, until all have ended.
 fn run_clients(world: &mut World<'_>, mut tasks: Vec<Task<'_>>) {
     let context = &mut Context::from_waker(Waker::noop());
@@ -115,11 +134,13 @@ fn run_clients(world: &mut World<'_>, mut tasks: Vec<Task<'_>>) {
 fn run_workload(seed: u64) -> (Reached, FaultyStore) {
     let dice = &Dice::new(seed);
     let mut ledger = Ledger::new(START_MS);
-    let is_upgrade = dice.one_in(5);
+    let release = dice.one_in(4).then(|| dice.pick(&[("0.1.2", VERSION_1), ("0.1.3", VERSION_2)]));
     let workload = Workload::of(seed);
     let is_merging = workload == Workload::Merging;
     let retention_ms = if is_merging { 300 } else { dice.pick(&[300, 1_500]) };
-    let objects = if is_upgrade { audit::adopt_released_store(&mut ledger) } else { Store::new() };
+    let objects =
+        release.map_or_else(Store::new, |it| audit::adopt_released_store(&mut ledger, it.1));
+    let released_topics = (0..ledger.topics.len()).collect();
     let topics = [
         ledger.add_topic("input", 2, Policy::Keep),
         ledger.add_topic("busy", 2, Policy::RetentionMs(retention_ms)),
@@ -128,7 +149,7 @@ fn run_workload(seed: u64) -> (Reached, FaultyStore) {
         ledger.add_topic("output", 2, Policy::Keep),
     ];
     let ledger = &RefCell::new(ledger);
-    let links = <[Link; 14]>::default();
+    let links = <[Link; 18]>::default();
     let mut clients = links.iter().map(|link| Client { link, dice, ledger });
     let mut client = || clients.next().unwrap();
 
@@ -156,9 +177,9 @@ fn run_workload(seed: u64) -> (Reached, FaultyStore) {
             tasks.push(Box::pin(traffic::write_busy(client(), partition, value_bytes)));
         }
         tasks.push(Box::pin(traffic::write_trickle(client(), if is_merging { 50 } else { 300 })));
-        tasks.push(Box::pin(traffic::write_table(client())));
+        tasks.push(Box::pin(tables::write_table(client())));
         tasks.push(Box::pin(traffic::transact(client())));
-        tasks.push(Box::pin(traffic::write_scratch(client())));
+        tasks.push(Box::pin(traffic::write_until_deleted(client(), "scratch")));
     }
     for producer in &mut producers {
         let timeout = DeliveryTimeout::Seconds(MAX_MS / 1_000);
@@ -173,7 +194,21 @@ fn run_workload(seed: u64) -> (Reached, FaultyStore) {
         tasks.push(Box::pin(traffic::write_wide(client())));
         tasks.push(Box::pin(traffic::create_and_delete(client())));
     }
-    let configs = if is_merging { copying_config } else { small_config };
+    if workload == Workload::Compacting {
+        tasks.push(Box::pin(tables::write_tables(client())));
+        tasks.push(Box::pin(tables::interleave(client(), "version 1", true)));
+        tasks.push(Box::pin(tables::interleave(client(), "version 2", false)));
+        tasks.push(Box::pin(tables::change(client())));
+        tasks.push(Box::pin(traffic::write_until_deleted(client(), "changing")));
+    }
+    if release.is_some() {
+        tasks.push(Box::pin(tables::alter_released(client(), released_topics)));
+    }
+    let configs = match workload {
+        Workload::Merging => copying_config,
+        Workload::Compacting => compacting_config,
+        _ => small_config,
+    };
     let faults = if is_merging { Faults::AtMerges } else { Faults::All };
     let mut world = World::new(configs, faults, dice, &links, ledger, objects);
     run_clients(&mut world, tasks);
@@ -191,7 +226,9 @@ fn run_workload(seed: u64) -> (Reached, FaultyStore) {
         assert_eq!(position.try_into(), Ok(pipeline::RECORDS));
     }
     audit::check_shrinking(&store, &ledger.borrow());
-    reached.extend(is_upgrade.then(|| "upgrade".into()));
+    rest::check_compaction(store.objects.clone(), &ledger.borrow(), dice);
+    reached.extend(release.map(|(version, _)| format!("upgrade of {version}")));
+    reached.extend(ledger.borrow().reached.iter().map(|it| String::from(*it)));
     reached.extend(ledger.borrow().outcomes.iter().map(|it| format!("{it:?}")));
     (reached, store)
 }
@@ -303,7 +340,10 @@ fn what_clients_report_is_what_is_stored() {
         "paused owner",
         "paused starter",
         "unreadable write",
-        "upgrade",
+        "unlisted offsets",
+        "upgrade of 0.1.2",
+        "upgrade of 0.1.3",
+        "retry of a compacted batch",
     ];
     run_seeds(20, |seed| run_workload(seed).0, &expected);
 }

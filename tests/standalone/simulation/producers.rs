@@ -1,12 +1,14 @@
 //! Models of librdkafka's and Java's idempotent producers, with up to five requests in flight.
 
-use super::client::{Client, PRODUCE_TIMEOUT_MS, encode};
-use super::ledger::{NO_TRANSACTION, Record, TopicIndex};
+use super::client::{Client, PRODUCE_TIMEOUT_MS};
+use super::ledger::{NO_TRANSACTION, TopicIndex};
+use super::records::{Record, encode};
 use crate::client::{PRODUCE, error, produce};
 use crate::coordinator_client::Producer;
 use crate::host::{START_MS, decode};
 use crate::idempotent_producer::{Attempt, IdempotentProducer, Library};
 use kafka_coordination::ErrorCode;
+use kafka_coordination::producer::Compression;
 use kafka_coordination::wire::kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -49,9 +51,10 @@ impl Pipelined {
     fn records(&self, attempt: &Attempt) -> Vec<Record> {
         let values = attempt.records.clone().map(|it| format!("{}: {it}", self.number));
         let record = |value: String| Record {
-            key: "key".into(),
+            key: Some("key".into()),
             timestamp: START_MS,
             value: Some(value.into()),
+            header: None,
         };
         values.map(record).collect()
     }
@@ -123,7 +126,7 @@ impl Pipelined {
             let partition = partition_id(attempt.partition);
             let records = self.records(attempt);
             let producer = Producer { epoch: attempt.epoch, ..self.producer.unwrap() };
-            let batch = encode(producer, attempt.sequence, &records);
+            let batch = encode(producer, attempt.sequence, Compression::None, &records);
             for record in records {
                 client.ledger().sent((topic, partition), record, NO_TRANSACTION);
             }

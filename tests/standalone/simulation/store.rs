@@ -2,6 +2,7 @@
 
 use crate::dice::Dice;
 use crate::host::{Store, execute};
+use kafka_coordination::wire::bytes::Bytes;
 use kafka_coordination::wire::standalone::{StorageRequest, StorageResponse};
 use std::collections::BTreeSet;
 
@@ -20,6 +21,10 @@ pub(super) struct FaultyStore {
     pub(super) damaged: Option<String>,
     /// Whether an object of the index has been damaged. Any number of these may be.
     pub(super) has_damaged_index: bool,
+    /// The write that is damaged until its repair, as it was before.
+    pub(super) lost_write: Option<(String, Bytes)>,
+    /// All that have been.
+    pub(super) lost_writes: BTreeSet<String>,
 }
 
 impl FaultyStore {
@@ -66,6 +71,32 @@ impl FaultyStore {
             && self.has_damaged_index
     }
 
+    /// Damages a write of this release that no load replays, if there is one. Returns whether there is.
+    pub(super) fn lose_write(&mut self, dice: &Dice) -> bool {
+        let checkpoints = self.objects.keys().filter_map(|it| it.strip_prefix("checkpoints/"));
+        let Some(older) = checkpoints.rev().nth(1) else { return false };
+        let writes = self.objects.range("journal/".to_owned()..format!("journal/{older}"));
+        let writes =
+            writes.filter(|(name, it)| it[VERSION_END - 1] >= 3 && !self.fences.contains(*name));
+        let writes: Vec<_> = writes.collect();
+        if writes.is_empty() {
+            return false;
+        }
+        let (name, intact) = dice.pick(&writes);
+        let (name, intact) = (name.clone(), intact.clone());
+        self.objects.insert(name.clone(), with_flipped_bit(&intact, dice));
+        self.lost_writes.insert(name.clone());
+        self.lost_write = Some((name, intact));
+        true
+    }
+
+    /// Restores the damaged write, unless a broker has deleted it.
+    pub(super) fn repair_write(&mut self) {
+        if let Some((name, intact)) = self.lost_write.take() {
+            self.objects.entry(name).and_modify(|it| *it = intact);
+        }
+    }
+
     /// Whether the damaged object still exists.
     pub(super) fn has_damage(&self) -> bool {
         self.damaged.as_ref().is_some_and(|it| self.objects.contains_key(it))
@@ -77,9 +108,13 @@ pub(super) fn damage(objects: &mut Store, folder: &str, dice: &Dice) -> Option<S
     let names: Vec<_> = objects.keys().filter(|it| it.starts_with(folder)).collect();
     let newest = *names.last()?;
     let name = if dice.one_in(2) { newest } else { dice.pick(&names) }.clone();
-    let mut bytes = objects[&name].to_vec();
+    objects.insert(name.clone(), with_flipped_bit(&objects[&name], dice));
+    Some(name)
+}
+
+fn with_flipped_bit(object: &[u8], dice: &Dice) -> Bytes {
+    let mut bytes = object.to_vec();
     let at = VERSION_END + dice.index(bytes.len() - VERSION_END);
     bytes[at] ^= 1 << dice.below(8);
-    objects.insert(name.clone(), bytes.into());
-    Some(name)
+    bytes.into()
 }

@@ -4,27 +4,27 @@
 //! | --- | --- | --- |
 //! | `busy` | a short retention | [`write_busy`], [`transact`] |
 //! | `trickle` | kept | [`write_trickle`], [`transact`] |
-//! | `table` | compacted | [`write_table`], [`transact`] |
+//! | `table` | compacted | [`transact`], and the clients of [`tables`](super::tables) |
 //! | `temporary` | kept, until its client trims it or deletes it | [`transact`] |
-//! | `scratch` | a retention by size, until it is deleted | [`administer`], [`write_scratch`] |
+//! | `scratch` | a retention by size, until it is deleted | [`administer`], [`write_until_deleted`] |
 //! | `wide-1`, `wide-2` | kept | [`write_wide`] |
 //! | `brief` | deleted at once | [`create_and_delete`] |
 //! | `quiet` | kept, until its client trims it | [`write_rarely`] |
 
 use super::FAULTY_MS;
 use super::client::{BY_TOPIC_ID, Client, Writer, assert_done, assert_timed_out};
-use super::ledger::{LogId, Policy, Record, TopicIndex, TopicState};
+use super::ledger::{LogId, TopicIndex, TopicState};
+use super::policy::Policy;
+use super::records::Record;
+use super::tables::updates;
 use crate::client::{EARLIEST, LIST_OFFSETS, error, fetch, list_offsets, metadata};
-use crate::host::START_MS;
 use crate::topic_client::{CREATE_PARTITIONS, create_partitions};
 use kafka_coordination::ErrorCode;
 
-/// How many keys of `table` are in use at a time.
-const KEYS: u32 = 5;
 /// More than one step of a checkpoint has.
 const WIDE_PARTITIONS: i32 = 1_030;
 
-fn is_over(client: Client<'_>) -> bool {
+pub(super) fn is_over(client: Client<'_>) -> bool {
     client.link.now_ms.get() > FAULTY_MS
 }
 
@@ -54,32 +54,6 @@ pub(super) async fn write_trickle(client: Client<'_>, longest_pause_ms: u32) {
             client.delete_records(log, end_offset / 2).await;
         }
         client.pause(longest_pause_ms).await;
-    }
-}
-
-/// Updates and tombstones for a few keys. Each half second, one key is replaced by a new one. A later update
-/// would otherwise hide that compaction has lost a value, or revived one.
-fn updates(client: Client<'_>) -> Vec<Record> {
-    let dice = client.dice;
-    // Only this tells the tombstones of a key apart.
-    let timestamp = START_MS + client.ledger().next_number();
-    let oldest = client.link.now_ms.get() / 500;
-    let first = dice.below(KEYS);
-    let record = |key| {
-        let value = (!dice.one_in(4)).then(|| "v".into());
-        Record { key: format!("key {}", oldest + i64::from(key % KEYS)).into(), timestamp, value }
-    };
-    (first..=first + dice.below(3)).map(record).collect()
-}
-
-/// It rests now and then, so that some tombstones are the last of their keys for long.
-pub(super) async fn write_table(client: Client<'_>) {
-    let topic = client.topic("table").await;
-    let mut writer = client.start_writer(None).await;
-    while !is_over(client) {
-        let log = (topic, client.dice.pick(&[0, 0, 1]));
-        client.write(&mut writer, log, &updates(client)).await.unwrap();
-        client.pause(if client.dice.one_in(15) { 3_000 } else { 100 }).await;
     }
 }
 
@@ -166,13 +140,13 @@ pub(super) async fn administer(client: Client<'_>) {
 }
 
 /// Its batches race with the deletion of their topic, and must not get into the next of that name.
-pub(super) async fn write_scratch(client: Client<'_>) {
+pub(super) async fn write_until_deleted(client: Client<'_>, name: &str) {
     let mut writer = client.start_writer(None).await;
     while !is_over(client) {
-        let topic = client.topic("scratch").await;
+        let topic = client.topic(name).await;
         let it = client.ledger().topics[topic].clone();
         if it.id.is_some() && it.state != TopicState::Deleted {
-            let result = client.write(&mut writer, (topic, 0), &[client.record("r")]).await;
+            let result = client.write(&mut writer, (topic, 0), &updates(client)).await;
             assert!(result.err().is_none_or(ErrorCode::is_retriable), "{result:?}");
         }
         client.pause(300).await;
@@ -220,16 +194,19 @@ pub(super) async fn write_rarely(client: Client<'_>) {
     }
 }
 
-/// Reads from random offsets of all topics, while their records are deleted and moved.
+/// Reads from random offsets of all topics, most often of the compacted ones, while their records are deleted
+/// and moved.
 pub(super) async fn sample(client: Client<'_>) {
     let dice = client.dice;
     while !is_over(client) {
-        client.pause(100).await;
+        client.pause(40).await;
+        let is_any = dice.one_in(2);
         let logs: Vec<_> = {
             let ledger = client.ledger();
             let has_records = ledger.logs.iter().filter(|(id, log)| {
                 let topic = &ledger.topics[id.0];
                 log.start_offset < log.end_offset
+                    && (is_any || topic.policy.may_compact())
                     && topic.id.is_some()
                     && topic.state != TopicState::Deleted
             });
@@ -246,12 +223,14 @@ pub(super) async fn sample(client: Client<'_>) {
 async fn read_once(client: Client<'_>, id: LogId, offset: i64) {
     let topic = client.ledger().topics[id.0].clone();
     let max_bytes = client.dice.pick(&[1, 500, 100_000]);
+    let level = client.dice.pick(&[0, 1, 1]);
     let mut request =
-        fetch("", &[(id.1, offset)]).with_isolation_level(1).with_max_bytes(max_bytes);
+        fetch("", &[(id.1, offset)]).with_isolation_level(level).with_max_bytes(max_bytes);
     request.topics[0].topic_id = topic.id.unwrap();
     let response = client.link.call(BY_TOPIC_ID, request).await;
     let data = &response.responses[0].partitions[0];
     match error(data.error_code) {
+        ErrorCode::None if level == 0 => client.ledger().fetched_uncommitted(id, offset, data),
         ErrorCode::None => _ = client.ledger().fetched(id, offset, data),
         ErrorCode::OffsetOutOfRange => {
             let request = list_offsets(topic.name, id.1, EARLIEST);

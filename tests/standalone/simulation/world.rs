@@ -44,6 +44,8 @@ struct Node {
     /// It is not polled before this time.
     resumes_ms: i64,
     is_ready: bool,
+    /// Whether its load has read a damaged write, which only a rebuild gets past.
+    has_read_damage: bool,
     /// Whether it has had a call since its last poll.
     needs_poll: bool,
 }
@@ -91,6 +93,8 @@ pub(super) struct World<'a> {
     unreadable: Option<(String, i64)>,
     /// When [`Faults::AtMerges`] end, until the next merge.
     merge_faults_end_ms: i64,
+    /// When the damaged write is restored.
+    repair_ms: i64,
 }
 
 impl<'a> World<'a> {
@@ -120,6 +124,7 @@ impl<'a> World<'a> {
             outage_end_ms: 0,
             unreadable: None,
             merge_faults_end_ms: 0,
+            repair_ms: 0,
         }
     }
 
@@ -127,6 +132,7 @@ impl<'a> World<'a> {
         self.advance_clock();
         self.start_and_stop_brokers();
         self.harm_store();
+        self.lose_or_repair_write();
         self.run_storage();
         for index in 0..self.links.len() {
             self.links[index].now_ms.set(self.now_ms());
@@ -222,6 +228,7 @@ impl<'a> World<'a> {
             broker: Broker::new(config, SeededRandom::new(self.started as u64)).unwrap(),
             resumes_ms: 0,
             is_ready: false,
+            has_read_damage: false,
             needs_poll: true,
         };
         self.nodes.insert(self.started, node);
@@ -299,11 +306,32 @@ impl<'a> World<'a> {
         }
     }
 
+    /// Without the index too, the next broker has offsets that it cannot list.
+    fn lose_or_repair_write(&mut self) {
+        if self.store.lost_write.is_some() {
+            if self.now_ms() >= self.repair_ms {
+                self.store.repair_write();
+                // An operator has to restart the broker, and one that is starting may have read the damage.
+                for node in self.nodes.keys().copied().collect::<Vec<_>>() {
+                    self.stop(node);
+                }
+            }
+        } else if self.has_broker_fault(1_500) && self.store.lose_write(self.dice) {
+            self.reach("damaged write");
+            self.repair_ms = FAULTY_MS.min(self.now_ms() + i64::from(self.dice.below(8_000)));
+            if redundant_folders(&self.store.objects).contains(&"index/") && !self.dice.one_in(4) {
+                self.store.objects.retain(|name, _| !name.starts_with("index/"));
+                self.store.has_damaged_index = true;
+                self.start();
+            }
+        }
+    }
+
     /// Audits a copy of the store, in which it may damage any object.
     fn audit(&mut self) {
         let mut objects = self.store.objects.clone();
-        let mut damaged = None;
-        if !self.store.has_damage() && self.dice.one_in(2) {
+        let mut damaged = self.store.lost_write.as_ref().map(|(name, _)| name.clone());
+        if damaged.is_none() && !self.store.has_damage() && self.dice.one_in(2) {
             let folders = objects.keys().map(|name| &name[..=name.find('/').unwrap()]);
             let mut folders: Vec<_> = folders.collect();
             folders.dedup();
@@ -497,6 +525,7 @@ impl<'a> World<'a> {
                 let node = self.nodes.get_mut(&number).unwrap();
                 node.is_ready = true;
                 let epoch = node.broker.stats().leader_epoch;
+                self.reached.extend(node.has_read_damage.then(|| "unlisted offsets".into()));
                 assert_ne!(epoch, self.newest.0, "two brokers have one epoch");
                 self.newest = self.newest.max((epoch, number));
             }
@@ -517,6 +546,11 @@ impl<'a> World<'a> {
                     && !self.nodes[&number].is_ready
                 {
                     self.store.fences.insert(name.clone());
+                }
+                if let StorageRequest::Read { name, .. } = &request
+                    && self.store.lost_write.as_ref().is_some_and(|(lost, _)| lost == name)
+                {
+                    self.nodes.get_mut(&number).unwrap().has_read_damage = true;
                 }
                 let due_ms = self.interrupt(number, &request) + self.storage_deadline(&request);
                 let caller = Some((number, id));

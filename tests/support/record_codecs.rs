@@ -104,7 +104,7 @@ fn varint(bytes: &mut &[u8]) -> i64 {
     let len = bytes.iter().position(|byte| *byte < 0x80).unwrap() + 1;
     let digits = bytes.split_off(..len).unwrap().iter().rev();
     let bits = digits.fold(0, |bits, byte| bits << 7 | u64::from(byte & 0x7f));
-    (bits >> 1) as i64 ^ -((bits & 1) as i64)
+    (bits >> 1).cast_signed() ^ -(bits & 1).cast_signed()
 }
 
 fn field(bytes: &mut &[u8]) -> Option<Vec<u8>> {
