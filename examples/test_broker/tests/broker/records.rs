@@ -108,3 +108,18 @@ fn a_waiting_fetch_gets_its_record_if_the_fault_is_for_a_later_request() {
         assert_eq!(fetched(consumer.call(12, &request)), (FAILED.code(), vec![]));
     }
 }
+
+#[test]
+fn a_compacted_topic_keeps_its_records_until_they_are_a_minute_old() {
+    let broker = TestBroker::start();
+    broker.create_topic_with_configs(TOPIC, 1, &[("cleanup.policy", "compact")]);
+    let mut client = Client::new(broker.address());
+    (0..100).for_each(|number| produce(&mut client, number % 5));
+    let request = fetch(&mut client, 12);
+    // This runs the checks that are due, without a race with the broker's timer.
+    broker.advance_clock(Duration::from_secs(1));
+    assert_eq!(fetched(client.call(12, &request)).1, (0..100).collect::<Vec<_>>());
+
+    broker.advance_clock(Duration::from_secs(60));
+    wait_until(|| fetched(client.call(12, &request)).1 == [95, 96, 97, 98, 99]);
+}
