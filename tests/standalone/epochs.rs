@@ -32,17 +32,19 @@ fn leader_epoch(host: &mut Host) -> i32 {
 }
 
 #[test]
-fn an_epoch_ends_where_the_next_start_has_begun() {
+fn each_epoch_up_to_the_current_one_ends_at_the_high_watermark() {
     let mut host = Host::with_orders(config());
-    host.produce("orders", 0, batch(&["a", "b"])).unwrap();
-    let first = leader_epoch(&mut host);
-    host.reload();
-    let second = leader_epoch(&mut host);
-    let end = |host: &mut Host, epoch| end_of(&host.request(4, query("orders", 0, second, epoch)));
-    assert_eq!([first, second].map(|it| end(&mut host, it)), [Ok((first, 2)), Ok((second, 2))]);
-    host.produce("orders", 0, batch(&["c"])).unwrap();
-    assert_eq!([first, second].map(|it| end(&mut host, it)), [Ok((first, 2)), Ok((second, 3))]);
-    assert_eq!([-1, second + 1].map(|it| end(&mut host, it)), [Ok((-1, -1)); 2]);
+    let end = |host: &mut Host, epoch| end_of(&host.request(4, query("orders", 0, -1, epoch)));
+    for high_watermark in [2, 4] {
+        host.produce("orders", 0, batch(&["a", "b"])).unwrap();
+        let current = leader_epoch(&mut host);
+        // Some clients commit the epoch 0, or a stale one, with any offset.
+        for epoch in [0, current - 1, current] {
+            assert_eq!(end(&mut host, epoch), Ok((epoch, high_watermark)));
+        }
+        assert_eq!([-1, current + 1].map(|it| end(&mut host, it)), [Ok((-1, -1)); 2]);
+        host.reload();
+    }
 }
 
 #[test]

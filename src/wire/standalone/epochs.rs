@@ -30,18 +30,14 @@ impl Broker {
     }
 }
 
-/// Deviation: each earlier epoch ends where the current one begins, and in Kafka where the next begins. No
-/// committed batch is ever truncated here, so a consumer's position is valid by both rules.
+/// Deviation: each epoch ends at the high watermark, and in Kafka where the next begins. No committed batch
+/// is ever truncated here, so no position is invalid, whichever epoch a client has committed with it.
 fn end_of_epoch(logs: &Logs, query: EpochQuery<'_>) -> Result<Option<OffsetAndEpoch>, ErrorCode> {
     let partition = logs.partition(query.topic, query.partition);
     let log = &partition.ok_or(ErrorCode::UnknownTopicOrPartition)?.log;
     let own_epoch = log.leader_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
     check_leader_epoch(query.current_leader_epoch, own_epoch)?;
-    if !(0..=own_epoch).contains(&query.leader_epoch) {
-        return Ok(None);
-    }
-    let is_earlier = query.leader_epoch < own_epoch;
     // A batch that is only queued may never be stored, so the log ends at its high watermark.
-    let offset = if is_earlier { log.epoch_start_offset } else { log.high_watermark() };
-    Ok(Some(OffsetAndEpoch::new(offset.max(log.start_offset()), query.leader_epoch)))
+    let end = OffsetAndEpoch::new(log.high_watermark(), query.leader_epoch);
+    Ok((0..=own_epoch).contains(&query.leader_epoch).then_some(end))
 }
