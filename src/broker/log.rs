@@ -332,7 +332,8 @@ impl PartitionLog {
     /// `read` is called with the offsets that the consumer may read, unless there are none. It
     /// returns stored batches within the host's byte limits, starting with the batch that contains
     /// the first offset, or with the next batch after a gap. Batches outside the range and a partial
-    /// last batch are cut off, without a copy. Missing batches count as compacted, with a warning
+    /// last batch are cut off, without a copy. An empty batch of data is left out unless it is the
+    /// last, which copies the others. Missing batches count as compacted, with a warning
     /// if no compaction was [reported](Self::retain_aborted). After
     /// [`WriteQueue::open`](super::WriteQueue::open) they are a fault.
     ///
@@ -357,11 +358,17 @@ impl PartitionLog {
             offsets,
             max_bytes: usize::MAX,
             min_one_batch: true,
-            max_offsets: i64::MAX,
+            is_for_follower: false,
             is_by_size: false,
         };
         let mut records = Bytes::new();
-        let selection = limits.select(self, buffer, |kept| records = kept)?;
+        let mut later = Vec::new();
+        let keep = |kept| if records.is_empty() { records = kept } else { later.push(kept) };
+        let selection = limits.select(self, buffer, keep)?;
+        if !later.is_empty() {
+            later.insert(0, records);
+            records = later.concat().into();
+        }
         // An empty response would stall the consumer, without a sign of the lost batch.
         if selection.lacks_batch && self.stored_batches.is_complete {
             self.check_gap(&limits.offsets)?;

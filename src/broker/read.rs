@@ -4,11 +4,14 @@ use bytes::Bytes;
 use core::ops::Range;
 
 use super::PartitionLog;
-use crate::codec::RecordBatchError;
+use crate::codec::{BATCH_HEADER_SIZE, BatchHeader, RecordBatchError};
 use crate::error_code::ErrorCode;
 use crate::events::{error, warn};
 use crate::log::BatchSummary;
 use crate::topic::TopicPartition;
+
+/// The number of offsets that a segment of Kafka's can hold: its indexes have 31 bits for each.
+const SEGMENT_OFFSETS: i64 = 1 << 31;
 
 /// What one partition of a fetch response may contain.
 #[derive(Clone, Debug)]
@@ -18,8 +21,8 @@ pub(crate) struct ReadLimits {
     pub(crate) max_bytes: usize,
     /// Whether the first batch may exceed `max_bytes` (KIP-74).
     pub(crate) min_one_batch: bool,
-    /// The maximum distance from the first batch's base offset to the end of the last batch.
-    pub(crate) max_offsets: i64,
+    /// A follower gets each batch, and no more offsets than fit into a segment.
+    pub(crate) is_for_follower: bool,
     /// Whether the host reads by sizes, and so has to report each compaction.
     pub(crate) is_by_size: bool,
 }
@@ -59,6 +62,9 @@ impl ReadLimits {
     /// The batches before damaged bytes are kept, so the next fetch starts at the damage and gets
     /// the error, which is `CORRUPT_MESSAGE`. So are those before missing or foreign batches, whose
     /// error is `KAFKA_STORAGE_ERROR`. After an error, discard what was kept.
+    ///
+    /// Deviation: a consumer gets an empty batch of data only as the last one, where it moves the
+    /// consumer's position. Compaction keeps more of them than in Kafka, and kafka-go panics at two.
     pub(crate) fn select(
         &self,
         log: &PartitionLog,
@@ -73,16 +79,13 @@ impl ReadLimits {
             selection: Selection::empty(self.offsets.start, false),
             max_end_offset: i64::MAX,
             skipped_offset: None,
+            last_empty: None,
         };
-        let stop = buffers.into_iter().find_map(|buffer| {
-            let (kept, stop) = scan.scan(&buffer);
-            if kept.len() == buffer.len() && !kept.is_empty() {
-                keep(buffer);
-            } else if !kept.is_empty() {
-                keep(buffer.slice(kept));
-            }
-            stop
-        });
+        let stop = buffers.into_iter().find_map(|buffer| scan.scan(buffer, &mut keep));
+        if let Some(batch) = scan.last_empty {
+            scan.selection.size += batch.len();
+            keep(batch);
+        }
         let Selection { size, end_offset, .. } = scan.selection;
         let has_records = size > 0 || !self.min_one_batch;
         let lacks_batch = size == 0 && matches!(stop, None | Some(Stop::BeyondRange));
@@ -141,16 +144,24 @@ fn missing_batch(partition: &TopicPartition, offset: i64) -> ErrorCode {
     ErrorCode::KafkaStorageError
 }
 
-/// Splits off the first batch. The formats 0 and 1 are served unchanged, as by Kafka.
+/// Reads the header of a whole batch. The formats 0 and 1 are served unchanged, as by Kafka.
 #[inline]
-fn split_first(bytes: &[u8]) -> Result<(BatchSummary, &[u8]), RecordBatchError> {
+fn read_first(bytes: &[u8]) -> Result<BatchSummary, RecordBatchError> {
     let batch = BatchSummary::read(bytes)?;
     // Only its CRC tells such a batch from one of format 2 whose magic byte is damaged.
     if batch.base_offset.is_none() {
         batch.check_checksum(bytes)?;
     }
     let (needed, available) = (batch.size_bytes as usize, bytes.len());
-    Ok((batch, bytes.get(needed..).ok_or(RecordBatchError::Incomplete { needed, available })?))
+    (needed <= available).then_some(batch).ok_or(RecordBatchError::Incomplete { needed, available })
+}
+
+/// Whether compaction has removed all records of a batch that is no marker.
+#[inline]
+fn is_empty_data(batch: &BatchSummary, bytes: &[u8]) -> bool {
+    batch.size_bytes as usize == BATCH_HEADER_SIZE
+        && batch.base_offset.is_some()
+        && BatchHeader::read_fields(bytes).is_ok_and(|(it, _)| it.count == 0 && !it.is_control)
 }
 
 struct Scan<'a> {
@@ -162,44 +173,65 @@ struct Scan<'a> {
     max_end_offset: i64,
     /// Where the selection first skips a batch that the log has seen.
     skipped_offset: Option<i64>,
+    /// The last batch so far, if it is left out unless it stays the last. The size does not include it.
+    last_empty: Option<Bytes>,
 }
 
 impl Scan<'_> {
-    /// Returns the bytes of `buffer` to keep, and why no more follow, if so.
-    fn scan(&mut self, buffer: &[u8]) -> (Range<usize>, Option<Stop>) {
-        let (mut kept, mut rest) = (0..0, buffer);
-        while !rest.is_empty() {
-            let (batch, after) = match split_first(rest) {
-                Ok(split) => split,
-                Err(error) => return (kept, Some(Stop::Unreadable(error))),
+    /// Passes the selected parts of `buffer` to `keep`. Returns why no more follow, if so.
+    fn scan(&mut self, buffer: Bytes, keep: &mut impl FnMut(Bytes)) -> Option<Stop> {
+        let mut kept = 0..0;
+        let stop = loop {
+            let Some(bytes) = buffer.get(kept.end..).filter(|it| !it.is_empty()) else {
+                break None;
             };
-            let position = buffer.len() - after.len();
-            let bytes = core::mem::replace(&mut rest, after);
-            if self.selection.size == 0 && batch.last_offset < self.limits.offsets.start {
-                kept = position..position;
+            let batch = match read_first(bytes) {
+                Ok(batch) => batch,
+                Err(error) => break Some(Stop::Unreadable(error)),
+            };
+            let end = kept.end + batch.size_bytes as usize;
+            if self.is_at_start() && batch.last_offset < self.limits.offsets.start {
+                kept = end..end;
                 continue;
             }
             if let Err(stop) = self.add(&batch, bytes) {
-                return (kept, Some(stop));
+                break Some(stop);
             }
-            kept.end = position;
+            if is_empty_data(&batch, bytes) && !self.limits.is_for_follower {
+                self.last_empty = Some(buffer.slice(kept.end..end));
+                if !kept.is_empty() {
+                    keep(buffer.slice(kept));
+                }
+                kept = end..end;
+            } else {
+                self.last_empty = None;
+                self.selection.size += batch.size_bytes as usize;
+                kept.end = end;
+            }
             if self.selection.end_offset == self.limits.offsets.end {
-                return (kept, Some(Stop::EndOfRange));
+                break Some(Stop::EndOfRange);
             }
+        };
+        if !kept.is_empty() {
+            keep(if kept.len() == buffer.len() { buffer } else { buffer.slice(kept) });
         }
-        (kept, None)
+        stop
     }
 
-    /// Selects `batch`, which is at the start of `bytes`.
+    const fn is_at_start(&self) -> bool {
+        self.selection.end_offset == self.limits.offsets.start
+    }
+
+    /// Moves the selection's end past `batch`, which is at the start of `bytes`, if it fits.
     fn add(&mut self, batch: &BatchSummary, bytes: &[u8]) -> Result<(), Stop> {
         let (limits, base_offset) = (self.limits, batch.base_offset.unwrap_or(batch.last_offset));
-        let is_first = self.selection.size == 0;
         let end_offset = batch.last_offset.saturating_add(1);
         let size = self.selection.size.saturating_add(batch.size_bytes as usize);
-        if is_first {
-            self.max_end_offset = base_offset.saturating_add(limits.max_offsets);
-        } else if base_offset < self.selection.end_offset {
+        if !self.is_at_start() && base_offset < self.selection.end_offset {
             return Err(Stop::OutOfOrder);
+        }
+        if self.is_at_start() && limits.is_for_follower {
+            self.max_end_offset = base_offset.saturating_add(SEGMENT_OFFSETS);
         }
         // A message of the formats 0 and 1 tells neither its first offset nor its leader epoch.
         if batch.base_offset.is_some() {
@@ -209,11 +241,11 @@ impl Scan<'_> {
             let is_beyond = batch.base_offset.is_some_and(|it| it >= limits.offsets.end);
             return Err(if is_beyond { Stop::BeyondRange } else { Stop::EndOfRange });
         }
-        let is_too_large = size > limits.max_bytes && !(is_first && limits.min_one_batch);
-        if is_too_large || end_offset > self.max_end_offset {
+        let is_required = self.selection.size == 0 && limits.min_one_batch;
+        if size > limits.max_bytes && !is_required || end_offset > self.max_end_offset {
             return Err(Stop::Limit);
         }
-        (self.selection.size, self.selection.end_offset) = (size, end_offset);
+        self.selection.end_offset = end_offset;
         Ok(())
     }
 

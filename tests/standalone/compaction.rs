@@ -337,7 +337,7 @@ fn a_retry_is_detected_after_its_records_are_compacted() {
     host.advance(REST_MS);
     host.reload();
     assert_eq!(read(&mut host), ["7 key=v"]);
-    assert_eq!(batches(&fetch_committed(&mut host, 0).records.unwrap()).count(), 5);
+    assert_eq!(host.broker.stats().indexed_batches, 5);
     assert_eq!(host.produce_as(producer, 3, "v"), Ok(3));
 }
 

@@ -25,6 +25,7 @@ mod costs;
 mod damage;
 mod deletions;
 mod dice;
+mod empty_batches;
 mod epochs;
 #[path = "../support/events.rs"]
 mod events;

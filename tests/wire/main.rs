@@ -10,6 +10,7 @@ extern crate alloc;
 
 mod altered;
 mod dispatch;
+mod emptied;
 #[path = "../support/events.rs"]
 mod events;
 mod fetch_dispatch;

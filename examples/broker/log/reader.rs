@@ -23,6 +23,8 @@ use std::ops::{ControlFlow, Range};
 use std::slice;
 use std::sync::{Arc, Mutex};
 
+/// How many bytes of empty batches a read passes at most. It may hold the lock of the log.
+const MAX_EMPTY_BYTES: usize = 64 << 10;
 /// How many bytes of a `.log` file are read at least: for a lookup, and to pass over all batches.
 const LOOKUP_BYTES: usize = 8 << 10;
 pub(super) const SEQUENTIAL_BYTES: usize = 256 << 10;
@@ -231,7 +233,29 @@ impl Segments {
         Ok(())
     }
 
+    /// kafka-go does not get past a response with only empty batches, so the read of a required batch
+    /// goes on to one with records, also beyond the limit or the segment.
     fn read(
+        &self,
+        mut offsets: Range<i64>,
+        max_bytes: usize,
+        min_one_batch: bool,
+        can_block: bool,
+    ) -> io::Result<Bytes> {
+        let mut empty = Vec::new();
+        loop {
+            let bytes = self.read_segment(offsets.clone(), max_bytes, min_one_batch, can_block)?;
+            let may_go_on = min_one_batch && empty.len() + bytes.len() <= MAX_EMPTY_BYTES;
+            match end_of_empty_batches(&bytes).filter(|end| may_go_on && *end < offsets.end) {
+                Some(end) => offsets.start = end,
+                None if empty.is_empty() => return Ok(bytes),
+                None => return Ok([&empty, &*bytes].concat().into()),
+            }
+            empty.extend_from_slice(&bytes);
+        }
+    }
+
+    fn read_segment(
         &self,
         offsets: Range<i64>,
         max_bytes: usize,
@@ -277,6 +301,17 @@ impl Segments {
     }
 }
 
+/// The offset after these whole batches, if there are some, and all are only headers.
+fn end_of_empty_batches(bytes: &[u8]) -> Option<i64> {
+    let mut end = None;
+    for header in bytes.chunks(BatchSummary::HEADER_BYTES) {
+        let batch = BatchSummary::read(header).ok()?;
+        let is_empty = batch.base_offset.is_some() && batch.size_bytes as usize == header.len();
+        end = Some(is_empty.then_some(batch.last_offset + 1)?);
+    }
+    end
+}
+
 impl LocalLog {
     /// The segments, unless their files have other names because a rename has failed.
     pub(super) fn readable(&self) -> io::Result<&Segments> {
@@ -290,8 +325,8 @@ impl LocalLog {
 
 impl Log {
     /// Reads whole batches of one segment, from the batch that contains `offsets.start` to the last
-    /// batch that ends within `offsets`. With `min_one_batch` the first batch may exceed
-    /// `max_bytes`. Fails with `WouldBlock` if it might wait for the disk: use [`read_blocking`].
+    /// batch that ends within `offsets`. With `min_one_batch` the first batch with records may exceed
+    /// `max_bytes`, or be in a later segment. Fails with `WouldBlock` if it might wait for the disk: use [`read_blocking`].
     pub(crate) fn read(
         &self,
         offsets: Range<i64>,

@@ -17,6 +17,7 @@ use super::index::{BatchIndex, StoredBatch};
 use super::logs::Partition;
 use super::reads::{Reader, Reads};
 use crate::broker::PartitionLog;
+use crate::codec::BATCH_HEADER_SIZE;
 use crate::error_code::ErrorCode;
 use crate::random::Random;
 use crate::request_id::RequestId;
@@ -242,7 +243,10 @@ fn batches_of(index: &BatchIndex, read: &BatchRead) -> impl Iterator<Item = Stor
     let mut bytes = 0_usize;
     index.batches_from(read.offsets.start).take_while(move |batch| {
         let is_required = bytes == 0 && read.min_one_batch;
-        bytes = bytes.saturating_add(batch.size as usize);
+        // kafka-go does not get past a response with only empty batches, so these take no room.
+        if batch.size as usize > BATCH_HEADER_SIZE {
+            bytes = bytes.saturating_add(batch.size as usize);
+        }
         batch.base_offset < read.offsets.end && (is_required || bytes <= read.max_bytes)
     })
 }

@@ -3,6 +3,7 @@
 
 mod access;
 mod cluster;
+mod empty_batches;
 mod host;
 mod sizes;
 mod storage;

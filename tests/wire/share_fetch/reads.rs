@@ -1,6 +1,9 @@
 //! What a fetch reads, and what it makes of reads that are late, lost or wrong.
 
-use super::{a, acquired, errors, fetch, fill, leader, pass, response, send, serve, settle};
+use super::{
+    ACCEPT, a, acquired, errors, fetch, fill, leader, pass, response, send, serve, settle, with_ack,
+};
+use crate::emptied::emptied;
 use crate::events::events;
 use crate::share_leader::{Leader, TIME, batch, headers};
 use alloc::collections::VecDeque;
@@ -284,4 +287,21 @@ fn a_group_id_starts_no_line_in_an_event() {
     let escaped = r"loaded a share partition key=g\nWARN a\r\u{85}\u{2028}\u{1b}é:";
     assert!(events.iter().any(|it| it.contains(escaped)), "{events:?}");
     assert!(!events.concat().contains(char::is_control), "{events:?}");
+}
+
+#[test]
+fn empty_batches_are_left_out_and_acquired_like_gaps() {
+    let leader = &mut leader();
+    let mut with_records = Vec::new();
+    for is_empty in [true, true, false, true, true, false] {
+        let whole = batch(leader.next_header(a(0)), 1, 10);
+        leader.append(a(0), if is_empty { emptied(&whole) } else { whole.clone() });
+        with_records.extend((!is_empty).then_some(whole));
+    }
+    let response = serve(leader, fetch("m", 0, &[0]));
+    assert_eq!(response.responses[0].partitions[0].records, Some(with_records.concat().into()));
+    assert_eq!(acquired(&response), [(0, 2, 5, 1)]);
+    let response = serve(leader, with_ack(fetch("m", 1, &[]), 0, (2, 5), ACCEPT));
+    assert_eq!(response.responses[0].partitions[0].acknowledge_error_code, 0);
+    assert_eq!(acquired(&response), []);
 }

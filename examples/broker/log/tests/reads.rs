@@ -10,6 +10,7 @@ use crate::storage::disk::injection::{self, PageCache};
 use crate::sync::lock;
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::IsolationLevel;
+use kafka_coordination::log::BatchSummary;
 use kafka_coordination::wire::dispatch::AvailableBytes;
 use kafka_coordination::{ErrorCode, Random, TopicId, TopicIdPartition};
 use rand_pcg::Pcg32;
@@ -147,4 +148,35 @@ fn the_size_up_to_a_rising_high_watermark_costs_a_header_for_each_batch() {
     }
     let read = injection::BYTES_READ.get() - before;
     assert!(read < 1_000 * records.len() / 10, "{read} bytes");
+}
+
+/// kafka-go's reader goes back to offset 1 after a response that has only empty batches.
+#[test]
+fn the_required_batch_of_a_read_has_records() {
+    let (directory, mut context) = (Directory::new("empty").unwrap(), LogContext::default());
+    context.config.topic.compact = true;
+    let stored = |offset: i64| {
+        let mut bytes = batch(&[1], 100).unwrap().to_vec();
+        if offset < 4 {
+            bytes.truncate(BatchSummary::HEADER_BYTES);
+            // The length, and the number of records.
+            bytes[8..12].copy_from_slice(&49_i32.to_be_bytes());
+            bytes[57..].fill(0);
+        }
+        let checksum = crc32c::crc32c(&bytes[21..]);
+        bytes[..8].copy_from_slice(&offset.to_be_bytes());
+        // A single node has the leader epoch 0.
+        bytes[12..16].fill(0);
+        bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
+        bytes
+    };
+    for base in [0, 2, 4] {
+        let path = directory.path().join(format!("{base:020}.log"));
+        fs::write(path, [stored(base), stored(base + 1)].concat()).unwrap();
+    }
+    let log = Mutex::new(Log::open(&context, directory.path(), NOW).unwrap().0);
+    for (offsets, max_bytes, expected) in [(0..6, 1_000, 0..6), (1..6, 1, 1..5), (0..3, 1, 0..3)] {
+        let read = read_blocking(&log, offsets, max_bytes, true).unwrap();
+        assert_eq!(read, expected.flat_map(stored).collect::<Vec<_>>());
+    }
 }

@@ -19,8 +19,6 @@ use crate::time::Monotonic;
 use crate::topic::{TopicId, TopicName, TopicPartition};
 use crate::wire::dispatch::call::{LogEpoch, check_leader_epoch};
 
-/// The number of offsets that a segment of Kafka's can hold: its indexes have 31 bits for each.
-const SEGMENT_OFFSETS: i64 = 1 << 31;
 /// The first version whose clients know `KAFKA_STORAGE_ERROR`.
 const STORAGE_ERROR_VERSION: i16 = 6;
 /// The first version whose errors include the current leader (KIP-951).
@@ -71,6 +69,7 @@ pub struct BatchRead {
     /// How many bytes the response has room for.
     pub max_bytes: usize,
     /// Whether the first batch must be read whole, even if it is larger than `max_bytes` (KIP-74).
+    /// If that batch is empty, read on to one with records: kafka-go does not get past a response without.
     pub min_one_batch: bool,
 }
 
@@ -268,6 +267,7 @@ impl FetchExchange {
     /// | the buffers have | result |
     /// | --- | --- |
     /// | batches before or beyond the [offsets](BatchRead::offsets), or more bytes than fit | These are left out, and no further buffer is taken. |
+    /// | empty batches of data, which compaction has left | A consumer gets one only as the last batch of its response. |
     /// | fewer batches than there are, as at the end of a segment | The fetch is ready, and the client asks for the rest. |
     /// | a damaged header or a partial batch | The batches before it are returned. If there are none, or if batches are out of order, the partition gets `CORRUPT_MESSAGE` and an error is logged. A partial first batch is no error without [`min_one_batch`](BatchRead::min_one_batch). |
     /// | no batch for the first offset, or in a read by size a batch that skips offsets | The batches before the gap are returned. If there are none, and the log is [known to have no gap](Self::available) there, the partition gets `KAFKA_STORAGE_ERROR` and an error is logged. |
@@ -468,7 +468,7 @@ impl FetchExchange {
             offsets: offsets.clone(),
             max_bytes: if is_from_follower { max_bytes.min(segment_bytes) } else { max_bytes },
             min_one_batch: self.record_bytes == 0,
-            max_offsets: if is_from_follower { SEGMENT_OFFSETS } else { i64::MAX },
+            is_for_follower: is_from_follower,
             is_by_size: false,
         }
     }

@@ -118,7 +118,7 @@ impl ShareRead {
             offsets: end_offset(read)..log_end,
             max_bytes: partition_max_bytes.saturating_sub(read.size()),
             min_one_batch: self.record_bytes == 0,
-            max_offsets: i64::MAX,
+            is_for_follower: false,
             is_by_size: false,
         };
         if limits.offsets.is_empty() || !wants_more {
