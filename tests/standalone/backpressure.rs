@@ -1,6 +1,6 @@
-//! A `Produce` that finds the queue full waits for room.
+//! A `Produce` waits for room while the queue is full, or a write is overdue.
 
-use crate::client::{PRODUCE, batch, error, metadata, produce, produced};
+use crate::client::{PRODUCE, batch, error, metadata, produce, produced, text};
 use crate::coordinator_client::{OFFSET_COMMIT, TRANSACTIONS, consumer_join, offset_commit};
 use crate::host::{Host, config, execute};
 use kafka_coordination::ErrorCode;
@@ -108,19 +108,57 @@ fn the_wait_counts_neither_towards_the_timeout_nor_as_idle() {
 }
 
 #[test]
-fn a_produce_keeps_waiting_after_a_disconnect() {
-    for acks in [-1, 0, 1] {
-        let mut host = with_small_queue(config());
-        fill(&mut host);
-        let [gone, next] = [host.connect(), host.connect()];
-        host.send(gone, PRODUCE, order("a").with_acks(acks));
-        host.receive(gone, PRODUCE, order("b").with_acks(acks));
-        host.disconnect(gone);
-        host.send(next, PRODUCE, order("c"));
-        host.advance(2 * host.config.connection_idle_ms);
+fn requests_keep_waiting_after_a_disconnect_only_if_one_has_no_acks() {
+    // The versions differ in the fields before `acks`.
+    for version in [3, 8, 9, PRODUCE] {
+        for acks in [[-1, -1, -1], [1, -1, 1], [0, 0, 0], [0, 1, 1], [-1, 0, -1], [1, 1, 0]] {
+            let mut host = with_small_queue(config());
+            host.hold_writes();
+            let [gone, next] = [host.connect(), host.connect()];
+            // The first has started, and fills the queue.
+            host.send(gone, version, order("a").with_acks(acks[0]));
+            host.send(gone, version, order("b").with_acks(acks[1]));
+            let named = order("c").with_transactional_id(Some(text("\0\0")));
+            host.receive(gone, version, named.with_acks(acks[2]));
+            host.disconnect(gone);
+            host.send(next, PRODUCE, order("d"));
+            host.advance(2 * host.config.connection_idle_ms);
+            host.release();
+            let expected = if acks.contains(&0) { &["a", "b", "c", "d"][..] } else { &["a", "d"] };
+            assert_eq!(host.fetch("orders", 0, 0).unwrap(), expected, "{version} {acks:?}");
+            assert_eq!(host.broker.stats().connections, 1);
+        }
+    }
+}
+
+#[test]
+fn while_nothing_is_stored_the_retries_of_a_producer_are_not_queued() {
+    for fails in [false, true] {
+        let mut host = Host::with_orders(config());
+        host.hold_writes();
+        let wait = |host: &mut Host, ms| {
+            if fails {
+                host.fail_held().unwrap();
+            }
+            host.advance(ms);
+        };
+        let mut client = host.connect();
+        host.send(client, PRODUCE, order("first"));
+        wait(&mut host, 4_999);
+        host.send(client, PRODUCE, order("early"));
+        wait(&mut host, 1);
+        for _ in 0..3 {
+            host.disconnect(client);
+            client = host.connect();
+            host.send(client, PRODUCE, order("retried"));
+            wait(&mut host, 60_000);
+            assert!(!host.has_response(client) && !host.is_closed(client));
+        }
+        let last = host.send(client, PRODUCE, order("last"));
         host.release();
-        assert_eq!(host.fetch("orders", 0, 0).unwrap(), ["a", "b", "c"], "{acks}");
-        assert_eq!(host.broker.stats().connections, 1);
+        host.take_frame(client).unwrap();
+        assert_eq!(produced(&host.response(last)), Ok(3));
+        assert_eq!(host.fetch("orders", 0, 0).unwrap(), ["first", "early", "retried", "last"]);
     }
 }
 

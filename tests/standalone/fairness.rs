@@ -280,7 +280,8 @@ mod decompression {
     #[test]
     fn turns_reorder_neither_a_backlog_nor_the_requests_of_a_client_that_has_reconnected() {
         const QUEUE_BYTES: usize = 1_000_000;
-        let packed = produce("orders", 0, packed_batch(32 << 20, 21));
+        // Only such requests wait after their client has left.
+        let packed = produce("orders", 0, packed_batch(32 << 20, 21)).with_acks(0);
         for is_queue_full in [true, false] {
             let mut config = config();
             config.queued_bytes_max = QUEUE_BYTES;

@@ -72,7 +72,7 @@ pub struct BrokerConfig {
     /// The limit on connections: 10,000 by default. Keep it below the process's limit on open files. At
     /// the limit, a new one replaces one that has been idle for 30 seconds, has sent no request within its
     /// first second, or has waited for a fetch for five. The broker keeps as many connections again whose
-    /// clients have left while a `Produce` waits for room.
+    /// clients have left with `acks=0` while a `Produce` waits for room.
     pub connections_max: usize,
     /// After how long without a request or a response a connection is closed: `connections.max.idle.ms`.
     /// Ten minutes by default.
@@ -90,8 +90,9 @@ pub struct BrokerConfig {
     /// have as much room again.
     ///
     /// At the limit a `Produce` waits, whatever its `acks`, and so do the later requests of its connection.
-    /// Requests get room in the order of their arrival. The wait does not count towards a request's
-    /// timeout, and goes on after a disconnect.
+    /// It also waits while a write has been in flight for five seconds, so that an outage of the storage does
+    /// not queue each retry. Requests get room in the order of their arrival. The wait does not count towards
+    /// a request's timeout. It ends with a disconnect, unless the connection has sent a request with `acks=0`.
     pub queued_bytes_max: usize,
 
     /// The size of the batches in one write, unless a single batch is larger: 16 MiB by default, and at

@@ -12,7 +12,7 @@ use kafka_protocol::messages::ApiKey;
 use super::client::{Authorizer, Client};
 use super::journal::{Journal, Position};
 use super::requests::{Closed, CommittingProduce, Request};
-use super::room::Arrival;
+use super::room::{Arrival, acks_of};
 use super::{Broker, CallError, ConnectionId, Output};
 use crate::error_code::ErrorCode;
 use crate::events::{debug, info};
@@ -76,6 +76,8 @@ pub(super) struct Connection {
     /// The elements of `current`, as [`Connections`] has counted them.
     elements: usize,
     has_requests: bool,
+    /// Whether it has sent a `Produce` with `acks=0`.
+    is_unacknowledged: bool,
     /// `None` if the host has made a call for it since the last poll.
     pub(super) last_activity: Option<Monotonic>,
     pub(super) is_disconnected: bool,
@@ -106,10 +108,10 @@ impl Connection {
         (api_key != ApiKey::Produce as i16 && !self.is_disconnected).then_some(since)
     }
 
-    /// Whether it waits only for the broker's own limits. Such a wait goes on after a disconnect, since a
-    /// producer with `acks=0` takes its records for delivered.
+    /// Whether its wait goes on after a disconnect. A producer with `acks=0` takes its records for delivered,
+    /// so they outlast the broker's own limits. Any other sends them again, or reports them as failed.
     const fn is_held_up(&self) -> bool {
-        self.waits_for_turn || self.room_wait.is_some()
+        self.is_unacknowledged && (self.waits_for_turn || self.room_wait.is_some())
     }
 
     /// The next request and its API key, if it may start. A `Produce` may pass the wait of others for their
@@ -173,8 +175,8 @@ impl Connections {
         self.open.len() - self.disconnected
     }
 
-    /// The disconnected ones whose requests wait have as many places again. So producers that time out and
-    /// reconnect do not keep other clients out.
+    /// The disconnected ones whose requests wait have as many places again. So producers with `acks=0`
+    /// that reconnect do not keep other clients out.
     pub(super) fn is_full(&self, max: usize) -> bool {
         self.open.len() - self.disconnected.min(max) >= max
     }
@@ -298,6 +300,7 @@ impl Broker {
             read_bytes: 0,
             elements: 0,
             has_requests: false,
+            is_unacknowledged: false,
             last_activity: None,
             is_disconnected: false,
             is_runnable: false,
@@ -332,6 +335,8 @@ impl Broker {
             self.close_by_id(id, reason);
             return Err(CallError::Misuse { reason });
         }
+        connection.is_unacknowledged |=
+            api_key_of(&frame) == ApiKey::Produce as i16 && matches!(acks_of(&frame), Ok(0));
         let arrival = self.room.next_arrival();
         connection.unstarted.push_back(Unstarted { arrival, frame, refusal });
         connection.has_requests = true;

@@ -34,6 +34,7 @@ struct InFlight {
     /// A copy has only this, with the size of its header, and `object_bytes`.
     copy: Option<(Copied, usize)>,
     is_stored: bool,
+    start: Monotonic,
 }
 
 #[derive(Debug)]
@@ -117,6 +118,11 @@ impl Journal {
         Some(self.last_start.map_or(earliest, |start| start.saturating_add(interval_ms)))
     }
 
+    /// When the oldest write that is not committed has started.
+    pub(super) fn oldest_start(&self) -> Option<Monotonic> {
+        self.in_flight.front().map(|write| write.start)
+    }
+
     /// Takes the next write from the queue. Returns its number and its bytes.
     fn start_write(&mut self, logs: &Logs, time: i64, max_bytes: usize) -> (u64, Vec<Bytes>) {
         let number = self.next_write;
@@ -158,8 +164,7 @@ impl Journal {
             object_bytes,
             rows,
             changes,
-            copy: None,
-            is_stored: false,
+            ..InFlight::default()
         });
         self.next_write += 1;
         self.needs_write = false;
@@ -224,6 +229,9 @@ fn buffers_of(mut headers: Vec<u8>, batches: &[OwnedBatch]) -> Vec<Bytes> {
 impl Broker {
     pub(super) fn start_writes(&mut self) {
         while let Some((number, buffers)) = self.next_write() {
+            if let Some(write) = self.journal.in_flight.back_mut() {
+                write.start = self.now;
+            }
             let request = StorageRequest::create(Object(Kind::Write, number), buffers);
             self.storage.submit(request, Purpose::Write(number));
         }

@@ -455,9 +455,12 @@ impl Broker {
     }
 
     /// Ends a connection and its waits. The requests that it has received still start, up to the first
-    /// that would wait, since a producer with `acks=0` does not stay for a response. Only a wait for
-    /// [room in the queue](BrokerConfig::queued_bytes_max) or for decompression goes on. Does nothing if
-    /// the connection has ended. O(log connections).
+    /// that would wait, since a producer with `acks=0` does not stay for a response. If the connection has
+    /// sent such a request, a wait for [room in the queue](BrokerConfig::queued_bytes_max) or for
+    /// decompression goes on. Does nothing if the connection has ended. O(log connections).
+    ///
+    /// Call it as soon as the client has left. Until then its requests keep waiting, and may be stored
+    /// beside their retries.
     pub fn disconnect(&mut self, connection: ConnectionId) {
         self.connections.disconnect(connection);
     }

@@ -1,9 +1,15 @@
 //! The room in the queue of writes, which producers get in the order of their requests' arrival.
 
 use alloc::collections::BTreeSet;
+use kafka_protocol::messages::ApiKey;
 
 use super::connection::{Connection, reschedule};
 use super::{Broker, ConnectionId};
+use crate::codec::{Malformed, Reader};
+
+/// Producers wait while a write has taken this long. Clients give up by time, and a queue that took each
+/// of their retries would store them all. A storage that always takes a few seconds stays below it.
+const OVERDUE_WRITE_MS: i64 = 5_000;
 
 /// The number of a request among those of all connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,11 +62,31 @@ impl Room {
     }
 }
 
+/// The `acks` of a `Produce` that is not decoded yet.
+pub(super) fn acks_of(frame: &[u8]) -> Result<i16, Malformed> {
+    let mut fields = Reader::new(frame);
+    fields.int16("API key")?;
+    let is_flexible = ApiKey::Produce.request_header_version(fields.int16("API version")?) >= 2;
+    fields.int32("correlation id")?;
+    fields.nullable_string_bytes("client id")?;
+    if is_flexible {
+        fields.skip_tagged_fields()?;
+        fields.compact_bytes("transactional id")?;
+    } else {
+        fields.nullable_string_bytes("transactional id")?;
+    }
+    fields.int16("acks")
+}
+
 impl Broker {
     /// The limit that keeps any batch from being appended now. Each ends with a stored write.
     fn reached_queue_limit(&self) -> Option<&'static str> {
         if !self.journal.queue.has_room_for_producers() {
             return Some("queued_bytes_max");
+        }
+        let age_ms = self.journal.oldest_start().map_or(0, |start| self.now.millis_since(start));
+        if age_ms >= OVERDUE_WRITE_MS {
+            return Some("age of the oldest write");
         }
         let is_full = self.room.committing_elements >= self.config.request_elements_max();
         is_full.then_some("elements of requests")
