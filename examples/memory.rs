@@ -305,7 +305,8 @@ fn serve(shared: &SharedBroker, mut client: TcpStream) -> Result<(), Box<dyn Err
     loop {
         let mut length = [0; 4];
         client.read_exact(&mut length)?;
-        let mut request = vec![0; u32::from_be_bytes(length).try_into()?];
+        let length = Some(u32::from_be_bytes(length)).filter(|it| *it <= 100 << 20);
+        let mut request = vec![0; length.ok_or("a request is too large")?.try_into()?];
         client.read_exact(&mut request)?;
         // [
         let request = Bytes::from(request);

@@ -202,7 +202,8 @@ impl Broker {
     /// Handles one request after the other, until the client disconnects or sends an invalid one.
     async fn serve(&self, mut client: TcpStream) -> Option<()> {
         loop {
-            let length = client.read_i32().await.ok()?.try_into().ok()?;
+            let length =
+                client.read_u32().await.ok().filter(|it| *it <= 100 << 20)?.try_into().ok()?;
             let mut bytes = vec![0; length];
             client.read_exact(&mut bytes).await.ok()?;
             let mut request = Reader(&bytes);

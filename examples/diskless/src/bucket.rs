@@ -12,16 +12,18 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// For a response, and for each further part of it.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The rate that the first attempt of a put must reach.
+/// The rate that the link must reach for the first attempt of a put.
 const PUT_BYTES_PER_SECOND: u64 = 1 << 20;
-/// A put gets a second attempt beside it once it has taken this much longer than expected.
+/// How many puts of the journal are in flight at most, and so share the link.
+pub(crate) const PUTS_IN_FLIGHT: u8 = 8;
+/// A small put gets a second attempt beside it once it has taken this much longer than expected.
 const HEDGE_DELAY: Duration = Duration::from_secs(1);
-/// The rate that is expected of it.
-const HEDGE_BYTES_PER_MS: u64 = 16 << 10;
+/// A larger put gets none. It is slow if the link is, and a second attempt would take a part of that.
+const MAX_HEDGED_BYTES: u64 = 1 << 20;
 
 pub(crate) struct Bucket {
     objects: Arc<dyn ObjectStore>,
@@ -29,43 +31,79 @@ pub(crate) struct Bucket {
     put_timeouts: Mutex<BTreeMap<String, u32>>,
     /// How long the last successful attempt of a put has taken.
     last_put_ms: AtomicU64,
+    /// The sizes of all puts that have begun, and of those that have ended.
+    begun_bytes: AtomicU64,
+    ended_bytes: AtomicU64,
 }
 
 impl Bucket {
     pub(crate) fn new(objects: Arc<dyn ObjectStore>) -> Self {
-        Self { objects, put_timeouts: Mutex::default(), last_put_ms: AtomicU64::new(0) }
+        Self {
+            objects,
+            put_timeouts: Mutex::default(),
+            last_put_ms: AtomicU64::new(0),
+            begun_bytes: AtomicU64::new(0),
+            ended_bytes: AtomicU64::new(0),
+        }
     }
 
     fn put_timeouts(&self) -> MutexGuard<'_, BTreeMap<String, u32>> {
         self.put_timeouts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The progress of a put cannot be seen. So its time grows with its size and with each timeout,
-    /// until it is enough for any link.
+    /// The progress of a put cannot be seen. So its time grows with each timeout, until it is enough
+    /// for any link.
     pub(crate) async fn create(&self, name: String, object: Bytes) -> Result<bool, Error> {
-        let timeouts = self.put_timeouts().get(&name).copied().unwrap_or(0);
-        let transfer = Duration::from_secs(object.len() as u64 / PUT_BYTES_PER_SECOND);
+        let attempt = self.put_timeouts().get(&name).map_or(1, |timeouts| timeouts + 1);
         let path = Path::from(name.as_str());
-        let put = self.hedged_put(&path, &object);
-        let is_created = match within((TIMEOUT + transfer) * (timeouts + 1), put).await {
-            Ok(Ok(is_created)) => is_created,
-            Ok(Err(NotImplemented { .. })) => return Err(Error::NoConditionalPuts),
-            Ok(Err(error)) => return Err(error.into()),
-            Err(elapsed) => {
-                self.put_timeouts().insert(name, timeouts + 1);
-                return Err(elapsed.into());
+        let bytes = object.len() as u64;
+        self.begun_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let result = if bytes <= MAX_HEDGED_BYTES {
+            timeout(TIMEOUT * attempt, self.hedged_put(&path, &object)).await.ok()
+        } else {
+            tokio::select! {
+                biased;
+                () = self.transfer_timeout(bytes, attempt) => None,
+                result = self.put(&path, &object) => Some(result),
+            }
+        };
+        self.ended_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let is_created = match result {
+            Some(Ok(is_created)) => is_created,
+            Some(Err(NotImplemented { .. })) => return Err(Error::NoConditionalPuts),
+            Some(Err(error)) => return Err(error.into()),
+            None => {
+                self.put_timeouts().insert(name, attempt);
+                return Err(io::Error::from(io::ErrorKind::TimedOut).into());
             }
         };
         self.put_timeouts().remove(&name);
         Ok(is_created)
     }
 
+    /// Waits for the time that a put gets, together with those that share the link with it. An attempt
+    /// that is dropped still sends its bytes, so an early timeout only adds an upload.
+    async fn transfer_timeout(&self, bytes: u64, attempt: u32) {
+        let start = Instant::now();
+        let ended_before = self.ended_bytes.load(Ordering::Relaxed);
+        loop {
+            let overlapping = self.begun_bytes.load(Ordering::Relaxed).saturating_sub(ended_before);
+            // The journal goes on beside the put of a checkpoint, however long that hangs.
+            let shared = overlapping.min(bytes * u64::from(PUTS_IN_FLIGHT));
+            let transfer = Duration::from_secs(shared / PUT_BYTES_PER_SECOND);
+            let deadline = start + (TIMEOUT + transfer) * attempt;
+            if deadline <= Instant::now() {
+                return;
+            }
+            sleep_until(deadline).await;
+        }
+    }
+
     /// One put that hangs stops all writes, and a commit of offsets fails after five seconds. A second
     /// attempt is safe, since both have the same bytes and the condition.
     async fn hedged_put(&self, path: &Path, object: &Bytes) -> object_store::Result<bool> {
         // If all puts are slow, second attempts would only add to the load.
-        let usual_ms = 2 * self.last_put_ms.load(Ordering::Relaxed);
-        let expected = Duration::from_millis(usual_ms + object.len() as u64 / HEDGE_BYTES_PER_MS);
+        let expected = Duration::from_millis(2 * self.last_put_ms.load(Ordering::Relaxed));
         let second = async {
             sleep(expected + HEDGE_DELAY).await;
             let is_created = self.put(path, object).await?;

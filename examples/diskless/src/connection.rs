@@ -2,7 +2,9 @@
 
 use crate::broker::{Broker, Inbox};
 use crate::memory::{Frame, Pool};
+use crate::read_ahead::ReadAhead;
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 use kafka_coordination::wire::kafka_protocol::messages::ApiKey;
 use kafka_coordination::wire::standalone::{CallError, ConnectionId};
 use std::collections::VecDeque;
@@ -33,13 +35,13 @@ const HOARDING: &str = "others need the memory of its request";
 
 /// What the first bytes of a frame say.
 #[derive(Clone, Copy)]
-struct Head {
-    length: usize,
-    api_key: i16,
+pub(crate) struct Head {
+    pub(crate) length: usize,
+    pub(crate) api_key: i16,
 }
 
 impl Head {
-    const fn is_produce(self) -> bool {
+    pub(crate) const fn is_produce(self) -> bool {
         self.api_key == ApiKey::Produce as i16
     }
 
@@ -94,24 +96,22 @@ impl Connection<'_> {
         Err(io::Error::other(reason).into())
     }
 
-    fn pool(&self, head: Head) -> Result<&Pool> {
-        let pool = self.broker.memory.pool(head.is_produce(), head.length);
-        pool.map_or_else(|| self.refuse("a request is too large"), Ok)
+    fn pool(&self, head: Head) -> &Pool {
+        self.broker.memory.pool(head.is_produce(), head.length)
     }
 
     /// Reads ahead, so that one put carries all that a producer has in flight, and so that the end of
     /// the stream is noticed while a fetch waits.
-    async fn read_requests(&self, mut reader: impl AsyncBufRead + Unpin) -> Result<()> {
+    async fn read_requests(&self, mut stream: impl AsyncBufRead + Unpin) -> Result<()> {
         let mut unanswered = self.unanswered.subscribe();
-        while !reader.fill_buf().await?.is_empty() {
-            let length = reader.read_u32().await?.try_into()?;
-            if length < size_of::<i16>() {
-                return self.refuse("a request is too short");
+        let mut ahead = ReadAhead::default();
+        while let Some(head) = self.read_head(ahead.before(&mut stream)).await? {
+            tokio::select! {
+                biased;
+                waited = unanswered.wait_for(|it| self.has_room(it, head)).map_ok(drop) => waited?,
+                () = ahead.until_abandoned(head, &mut stream, &self.broker.memory.read_ahead) => break,
             }
-            let head = Head { length, api_key: reader.read_i16().await? };
-            let pool = self.pool(head)?;
-            unanswered.wait_for(|it| self.has_room(it, head)).await?;
-            let frame = self.read_frame(&mut reader, head, pool).await?;
+            let frame = self.read_frame(&mut ahead.before(&mut stream), head).await?;
             self.unanswered.send_modify(|it| it.push_back(head));
             match self.broker.receive(self.id, frame).await {
                 Err(CallError::ConnectionClosed) => break,
@@ -119,6 +119,20 @@ impl Connection<'_> {
             }
         }
         Ok(())
+    }
+
+    /// `None` at the end of the stream.
+    async fn read_head(&self, mut reader: impl AsyncBufRead + Unpin) -> Result<Option<Head>> {
+        if reader.fill_buf().await?.is_empty() {
+            return Ok(None);
+        }
+        let length = reader.read_u32().await?.try_into()?;
+        if length < size_of::<i16>() {
+            return self.refuse("a request is too short");
+        } else if length > self.broker.memory.frame_bytes_max() {
+            return self.refuse("a request is too large");
+        }
+        Ok(Some(Head { length, api_key: reader.read_i16().await? }))
     }
 
     /// A request other than `Produce` can wait for minutes, so none that follows it gets shared memory.
@@ -133,8 +147,8 @@ impl Connection<'_> {
         &self,
         reader: &mut (impl AsyncBufRead + Unpin),
         head: Head,
-        pool: &Pool,
     ) -> Result<Bytes> {
+        let pool = self.pool(head);
         let is_shared = head.is_produce() || head.is_large_other();
         let mut frame = Frame::new(head.length);
         frame.extend(&head.api_key.to_be_bytes());
@@ -172,7 +186,7 @@ impl Connection<'_> {
         loop {
             let is_large = |it: &VecDeque<Head>| it.front().is_some_and(|it| it.is_large_other());
             let head = unanswered.wait_for(is_large).await?.front().copied();
-            let pool = self.pool(head.ok_or("the request is gone")?)?;
+            let pool = self.pool(head.ok_or("the request is gone")?);
             tokio::select! {
                 biased;
                 // It is the only request, so the next change is its response.

@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | `broker.rs` | polls that type, and executes its outputs |
 //! | `connection.rs`, `memory.rs` | a client's frames, and their memory |
+//! | `read_ahead.rs` | notices a client that has left while its requests wait |
 //! | `lease.rs` | keeps a former owner of the store from answering |
 //! | `store.rs`, `cache.rs` | the requests to the storage |
 //! | `bucket.rs`, `directory.rs` | the two kinds of storage |
@@ -26,6 +27,7 @@ mod memory;
 // The test broker can be vendored, so the file that both need is in its package.
 #[path = "../../test_broker/src/pattern.rs"]
 mod pattern;
+mod read_ahead;
 mod resources;
 mod store;
 #[cfg(test)]
@@ -128,7 +130,7 @@ fn config(args: &Args, address: SocketAddr, connections_max: usize) -> Config {
     // The lease sees only the claims of this program, and another host of the crate stores none.
     broker.fence_check_interval_ms = Some(30_000);
     broker.groups = broker.groups.with_initial_rebalance_delay_ms(0);
-    broker.writes_in_flight_max = 8;
+    broker.writes_in_flight_max = bucket::PUTS_IN_FLIGHT.into();
     // Only the puts of a bucket cost money.
     let default_interval_ms = if args.store.contains("://") { 50 } else { 0 };
     broker.write_interval_ms = args.put_interval_ms.unwrap_or(default_interval_ms).into();

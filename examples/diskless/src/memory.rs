@@ -45,6 +45,8 @@ pub(crate) struct RequestMemory {
     produce: Pool,
     other: Pool,
     large: Pool,
+    /// For [`ReadAhead`](crate::read_ahead::ReadAhead). In a pool it could keep memory from its own frames.
+    pub(crate) read_ahead: Arc<Semaphore>,
 }
 
 impl RequestMemory {
@@ -55,13 +57,18 @@ impl RequestMemory {
             produce: ordinary("memory of Produce requests", bytes.produce),
             other: ordinary("memory of other requests", bytes.other),
             large: Pool::new("memory of large requests", bytes.large, bytes.large),
+            read_ahead: Arc::new(Semaphore::new(bytes.produce / 4)),
         }
     }
 
-    /// The pool for a frame. `None` if it is too large.
-    pub(crate) fn pool(&self, is_produce: bool, length: usize) -> Option<&Pool> {
+    pub(crate) const fn frame_bytes_max(&self) -> usize {
+        self.large.frame_bytes_max
+    }
+
+    /// The pool for a frame that is not too large.
+    pub(crate) const fn pool(&self, is_produce: bool, length: usize) -> &Pool {
         let ordinary = if is_produce { &self.produce } else { &self.other };
-        [ordinary, &self.large].into_iter().find(|it| length <= it.frame_bytes_max)
+        if length <= ordinary.frame_bytes_max { ordinary } else { &self.large }
     }
 }
 

@@ -30,6 +30,10 @@ pub(super) struct Behaviour {
     pub(super) latency: Duration,
     /// What the get of a range takes in addition.
     pub(super) range_latency: Duration,
+    /// What a put takes in addition.
+    pub(super) put_latency: Duration,
+    /// The speed that the puts of a link share, if it has a limit.
+    pub(super) upload_bytes_per_second: Option<usize>,
     /// The speed at which the bytes of a get arrive, if it has a limit.
     pub(super) bytes_per_second: Option<usize>,
     /// The probability that a request has a fault.
@@ -60,6 +64,8 @@ struct Link {
     is_held: AtomicBool,
     released: Notify,
     hides_claims: AtomicBool,
+    /// Puts take turns with it.
+    uplink: tokio::sync::Mutex<()>,
     /// The number of the last fence that the process has stored.
     fence: AtomicU64,
 }
@@ -77,6 +83,8 @@ impl FaultyStore {
             random: StdRng::seed_from_u64(seed),
             latency: Duration::from_millis(10),
             range_latency: Duration::ZERO,
+            put_latency: Duration::ZERO,
+            upload_bytes_per_second: None,
             bytes_per_second: None,
             fault_rate: 0.0,
             is_down: false,
@@ -153,6 +161,20 @@ impl FaultyStore {
         error()
     }
 
+    /// As with hyper, the upload goes on after its sender has given up.
+    async fn upload(&self, bytes: usize, latency: Duration) {
+        const TURNS_PER_SECOND: u32 = 500;
+        let bytes_per_second = self.behaviour().upload_bytes_per_second;
+        let turns = bytes_per_second.map_or(0, |it| bytes.div_ceil(it / TURNS_PER_SECOND as usize));
+        for _ in 0..turns {
+            let _turn = self.link.uplink.lock().await;
+            sleep(Duration::from_secs(1) / TURNS_PER_SECOND).await;
+        }
+        if !latency.is_zero() {
+            sleep(latency).await;
+        }
+    }
+
     fn note_stored(&self, name: &str, object: &[u8]) {
         let mut behaviour = self.behaviour();
         if behaviour.deleted.contains(name) {
@@ -211,7 +233,9 @@ impl ObjectStore for FaultyStore {
         let options =
             if self.behaviour().ignores_conditions { PutMode::Overwrite.into() } else { options };
         let (store, path) = (self.clone(), path.clone());
+        let latency = self.behaviour().put_latency;
         self.request(async move {
+            store.upload(bytes.len(), latency).await;
             let result = store.objects.put_opts(&path, bytes.clone().into(), options).await?;
             store.note_stored(path.as_ref(), &bytes);
             Ok(result)

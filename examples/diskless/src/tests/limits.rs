@@ -80,10 +80,7 @@ async fn large_heartbeat(client: &mut Client) {
 fn from_512_mib_on_a_request_may_be_as_large_as_in_kafka() {
     for (memory_mib, largest_mib) in [(256, 50), (512, 100), (1 << 10, 100)] {
         let memory = RequestMemory::new(RequestBytes::of(memory_mib << 20));
-        for is_produce in [false, true] {
-            assert!(memory.pool(is_produce, largest_mib << 20).is_some());
-            assert!(memory.pool(is_produce, (largest_mib << 20) + 1).is_none());
-        }
+        assert_eq!(memory.frame_bytes_max(), largest_mib << 20);
     }
 }
 
@@ -161,8 +158,7 @@ fn a_frame_that_is_too_large_or_too_short_closes_its_connection() {
     run(0, async |world| {
         let mut client = start(&world).await;
         for length in [0, 1, u32::try_from(LARGE_FRAME_BYTES).unwrap() + 1, u32::MAX] {
-            let head = [&length.to_be_bytes()[..], &[0; 2]].concat();
-            assert!(is_closed(&mut send(&world, &head).await).await, "{length}");
+            assert!(is_closed(&mut send(&world, &length.to_be_bytes()).await).await, "{length}");
         }
         client.produce([0], "record").await;
     });

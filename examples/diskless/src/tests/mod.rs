@@ -18,6 +18,7 @@ mod process;
 mod producer;
 mod released;
 mod simulation;
+mod slow_link;
 mod slow_store;
 mod takeovers;
 mod world;

@@ -13,6 +13,7 @@ use kafka_coordination::wire::kafka_protocol::messages::{
     AddPartitionsToTxnRequest, ProduceRequest,
 };
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep};
 
 #[test]
@@ -41,6 +42,43 @@ fn a_store_that_fails_for_a_minute_only_delays_the_clients() {
             let logs = [client.read_all(0).await, client.read_all(1).await];
             assert_eq!(producer.reports.check(&logs), Ok(()));
         });
+    }
+}
+
+#[test]
+fn an_outage_drops_the_requests_of_a_client_that_has_left_a_full_pipeline() {
+    const REQUESTS: usize = 40;
+    for version in [8, BY_NAME] {
+        for (stays, last_acks, stored) in [(false, 1, 1), (false, 0, REQUESTS), (true, 1, REQUESTS)]
+        {
+            run(0, async |world| {
+                let mut client = with_records(&world, 0).await;
+                let values = (0..REQUESTS).map(|it| format!("{it:01000}"));
+                let mut stream = world.connect().await;
+                world.store.behaviour().put_latency = Duration::from_secs(1_000);
+                for (index, value) in values.clone().enumerate() {
+                    let acks = if index + 1 == REQUESTS { last_acks } else { 1 };
+                    let request = produce_request(((-1, -1), -1), None, [0], &value);
+                    stream
+                        .write_all(&encode_request(version, &request.with_acks(acks)))
+                        .await
+                        .unwrap();
+                    if index == 0 {
+                        sleep(Duration::from_secs(6)).await;
+                    }
+                }
+                // The stream keeps the responses, so the broker does not learn of the end from a write.
+                if !stays {
+                    stream.shutdown().await.unwrap();
+                }
+                sleep(Duration::from_secs(70)).await;
+                world.store.behaviour().put_latency = Duration::ZERO;
+                sleep(Duration::from_secs(60)).await;
+                let found = client.read_all(0).await;
+                assert_eq!(found.len(), stored, "{version} {stays} {last_acks}");
+                assert!(found.into_iter().map(|(_, value)| value).eq(values.take(stored)));
+            });
+        }
     }
 }
 
