@@ -305,8 +305,11 @@ KILLED_STREAMS = [*LOST_CONNECTIONS, r"org\.apache\.kafka\.streams\.errors\.Task
 # On a busy machine, the diskless broker's check for a successor can take longer than its lease. Requests then wait.
 LATE_LEASE = [r"^WARN .*the lease has ended: requests wait until the store responds"]
 
+# Producers wait while a write is not stored.
+OVERDUE_WRITE = r'a limit of the broker is reached limit="age of the oldest write"'
+
 # The diskless broker repeats a put that fails, and exits when it is fenced.
-FAILED_PUTS = [*LOST_CONNECTIONS, *LATE_LEASE, r"^WARN .*a request to the storage keeps failing"]
+FAILED_PUTS = [*LOST_CONNECTIONS, *LATE_LEASE, r"^WARN .*a request to the storage keeps failing", OVERDUE_WRITE]
 
 # The transcripts have each error that this tool prints.
 TOPIC_COMMAND = r"^ERROR org\.apache\.kafka\.tools\.TopicCommand - "
@@ -360,11 +363,20 @@ for what, provoked in ON_BOTH_EXAMPLES.items():
 IN_SITUATIONS = {
     "restart": LOST_CONNECTIONS,
     # Producers wait for room in `diskless`.
-    "backlog": [r'a limit of the broker is reached limit="(queued_bytes_max|memory of (Produce|large) requests)"'],
+    "backlog": [
+        r'a limit of the broker is reached limit="(queued_bytes_max|memory of (Produce|large) requests)"',
+        OVERDUE_WRITE,
+    ],
+    "unwritable": FAILED_PUTS,
     "large-first": [],
     "large-later": [],
     "recreation": [],
     "given-up": PROVOKED_BY_CLIENTS["refusals-cluster"],
+    "compacted": [],
+    "compacted-txn": [],
+    "epoch-0": LOST_CONNECTIONS,
+    "old-epoch": LOST_CONNECTIONS,
+    "expired": LOST_CONNECTIONS,
 }
 KAFKA_IN_SITUATIONS = [
     # Several clients ask for a topic at the same time.

@@ -45,7 +45,6 @@ from launcher import Launcher
 from logs import check_logs, forget_logs
 from process import Died, kill_all
 from programs import Missing, build, limit
-from situations import BACKLOG, SITUATIONS
 from turns import Turns, add_turn_option
 
 # The timeout of the whole run, including installation.
@@ -101,11 +100,12 @@ def main():
 
     def memory() -> None:
         in_memory(run_scenario, commands, options.record, program)
-        table.run_situations(run_scenario, [it for it in SITUATIONS if it is not BACKLOG], commands, options, program)
+        situations = [it for it in table.SITUATIONS if it not in table.ON_S3]
+        table.run_situations(run_scenario, situations, commands, options, program)
 
     def files() -> None:
         with_files(run_scenario, kinds, options, program)
-        table.run_situations(run_scenario, [BACKLOG], commands, options, program)
+        table.run_situations(run_scenario, table.ON_S3, commands, options, program)
 
     # Kafka's node has one directory, and an external broker one set of topics.
     if is_example:

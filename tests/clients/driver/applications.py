@@ -10,6 +10,8 @@ from kinds import AIOKAFKA, CONFLUENT, FRANZ_GO, JAVA, KAFKA_GO, KAFKA_PYTHON, K
 from process import Process
 
 DEFAULT, IDEMPOTENT, NO_ACKS = "default", "idempotent", "acks=0"
+# With idempotence, and a `message.timeout.ms` of 30 seconds.
+EXPIRING = "expiring"
 # The size of an ordinary record's value.
 SMALL = 100
 MANY_KEYS = 1_000_000
@@ -32,7 +34,7 @@ class Variant:
 
     @property
     def is_idempotent(self) -> bool:
-        return self.mode == IDEMPOTENT or self.kind in (JAVA, FRANZ_GO, KAFKA_PYTHON)
+        return self.mode in (IDEMPOTENT, EXPIRING) or self.kind in (JAVA, FRANZ_GO, KAFKA_PYTHON)
 
     @property
     def is_acknowledged(self) -> bool:
@@ -43,6 +45,7 @@ VARIANTS = [
     Variant(JAVA),
     Variant(CONFLUENT),
     Variant(CONFLUENT, IDEMPOTENT),
+    Variant(CONFLUENT, EXPIRING),
     Variant(CONFLUENT, NO_ACKS),
     Variant(FRANZ_GO),
     Variant(SARAMA),
@@ -57,17 +60,20 @@ VARIANTS = [
 
 
 class Application:
-    """Processes that each have a producer for the variant's topic. The first may also have a consumer.
+    """Processes that each have a producer for one topic. The first may also have a consumer.
 
     Records are numbered in the order in which they are sent, and each value begins with its number.
     """
 
-    def __init__(self, variant: Variant, command: list[str], address: str, log: Path, producers: int) -> None:
-        self.variant, self.is_subscribed = variant, False
+    def __init__(
+        self, variant: Variant, topic: str, command: list[str], address: str, log: Path, producers: int
+    ) -> None:
+        self.variant, self.topic, self.is_subscribed = variant, topic, False
         # By record: the index of its process.
         self.senders: list[int] = []
         self.delivered: set[int] = set()
         self.failed: dict[int, str] = {}
+        self._removed = 0
         self.read: list[int] = []
         self.errors: list[str] = []
         self._processes = [Process(variant.name, [*command, address, variant.mode], log) for _ in range(producers)]
@@ -86,16 +92,22 @@ class Application:
 
     @property
     def unreported(self) -> int:
-        return self.sent - len(self.delivered) - len(self.failed)
+        return self.sent - len(self.delivered) - len(self.failed) - self._removed
+
+    def inherit(self, numbers: Sequence[int]) -> None:
+        """The topic has these records of another producer. The ones between them are aborted or compacted."""
+        self.senders = [len(self._processes)] * (numbers[-1] + 1)
+        self.delivered = set(numbers)
+        self._removed = self.sent - len(numbers)
 
     def send(self, count: int, size: int = SMALL, keys: Sequence[int] = (MANY_KEYS,)) -> None:
         """Makes each producer send this many records. The producers take turns with these numbers of distinct keys."""
         for index, process in enumerate(self._processes):
-            self._command(process, "send", self.variant.topic, self.sent, count, size, keys[index % len(keys)])
+            self._command(process, "send", self.topic, self.sent, count, size, keys[index % len(keys)])
             self.senders += [index] * count
 
     def subscribe(self) -> None:
-        self._command(self._processes[0], "subscribe", self.variant.topic)
+        self._command(self._processes[0], "subscribe", self.topic)
         self.is_subscribed = True
 
     def purge(self) -> None:

@@ -54,6 +54,8 @@ class S3:
         # While it is clear, puts wait.
         self.accepts_puts = threading.Event()
         self.accepts_puts.set()
+        # While it is set, puts get 503 and store nothing.
+        self.refuses_puts = False
         self.requests: Counter[str] = Counter()
         (self._port,), data = free_ports(1), Path(directory(log.parent, "minio"))
         self.bucket = data / BUCKET
@@ -98,6 +100,8 @@ class S3:
     def _respond(self, method: str, path: str, headers: dict[str, str], body: bytes) -> tuple[int, list, bytes]:
         if method == "PUT":
             self.accepts_puts.wait()
+            if self.refuses_puts:
+                return 503, [], b""
         start = time.monotonic()
         with self._lock:
             self.requests[method] += 1

@@ -31,9 +31,9 @@ class Launcher:
 
         return Group(start, protocol)
 
-    def application(self, variant: Variant, producers: int = 1) -> Application:
-        command = sibling(self.commands[variant.kind], "application")
-        return Application(variant, command, self.address, self.log(variant.topic), producers)
+    def application(self, variant: Variant, producers: int = 1, topic: str | None = None) -> Application:
+        command, topic = sibling(self.commands[variant.kind], "application"), topic or variant.topic
+        return Application(variant, topic, command, self.address, self.log(topic), producers)
 
     def java(self, program, *arguments, options=SHORT_LIVED):
         """Starts a Java program, Kafka's or one in ../java, by the name of its class."""

@@ -3,7 +3,7 @@
 import json
 from collections import Counter
 from collections.abc import Collection
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from enum import Enum
 from pathlib import Path
 
@@ -23,6 +23,7 @@ class Flaw(str, Enum):
     CONSUMER_STOPS = "consumer stops"
     FAILED = "failed"
     FAILED_LATER = "failed later"
+    STORED_ANYWAY = "stored anyway"
     LOST = "lost"
     LOST_LATER = "lost later"
     DUPLICATED = "duplicated"
@@ -69,6 +70,17 @@ class Course:
     seconds: float
     # The number of the first record that was sent after it had gone on.
     first_later: int
+    # Whether the fault makes records time out, so that those of them which are stored are counted.
+    has_timeouts: bool = False
+
+    def after(self, seconds: float) -> "Course":
+        """The same, for an application that has waited this long before."""
+        return replace(self, seconds=max(seconds, self.seconds))
+
+
+def combined(first: Outcome, second: Outcome) -> Outcome:
+    flaws = Counter(first.flaws) + Counter(second.flaws)
+    return Outcome(dict(flaws), max(first.seconds, second.seconds), first.errors or second.errors)
 
 
 def outcome_of(application: Application, course: Course, logs: list[list[int]], first_kept: int) -> Outcome:
@@ -81,6 +93,7 @@ def outcome_of(application: Application, course: Course, logs: list[list[int]], 
     counts = dict.fromkeys(course.stopped, 1) | {
         Flaw.FAILED: sum(number < course.first_later for number in application.failed),
         Flaw.FAILED_LATER: sum(number >= course.first_later for number in application.failed),
+        Flaw.STORED_ANYWAY: len(application.failed.keys() & stored.keys()) if course.has_timeouts else 0,
         Flaw.LOST: sum(number < course.first_later for number in lost),
         Flaw.LOST_LATER: sum(number >= course.first_later for number in lost),
         Flaw.DUPLICATED: stored.total() - len(stored),

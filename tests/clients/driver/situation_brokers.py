@@ -19,9 +19,14 @@ from process import Process
 from refusals import LEADER, OTHER, Error
 
 KAFKA, DISKLESS, EXAMPLE = "kafka", "diskless", "broker"
-# `diskless` creates a topic on request, with this many partitions. The other brokers are told to do the same.
+# `diskless` creates a topic on request, with this many partitions, and checks retention every ten seconds. The other
+# brokers are told to do the same.
 PARTITIONS = standalone.DEFAULT_PARTITIONS
-CONFIGS = "--config=auto.create.topics.enable=true", f"--config=num.partitions={PARTITIONS}"
+CONFIGS = (
+    "--config=auto.create.topics.enable=true",
+    f"--config=num.partitions={PARTITIONS}",
+    "--config=log.retention.check.interval.ms=10000",
+)
 # Kafka's own defaults, in place of the small ones of other scenarios.
 KAFKA_CONFIGS = (f"--config=log.segment.bytes={1 << 30}",)
 KAFKA_OPTIONS = "-Xmx1g", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"
@@ -40,6 +45,9 @@ class Brokers:
     def create(self, topic: str, partitions: int, configs: dict[str, str] | None = None, **options: Any) -> None:
         """Kafka responds before it serves the topic, and some clients soon give up a record for an unknown one."""
         stored.create(self.address, topic, configs, partitions, **options)
+        self.await_leaders(topic, partitions)
+
+    def await_leaders(self, topic: str, partitions: int) -> None:
         for partition in range(partitions):
             diskless.wait(f"{topic} is served", partial(stored.leads, self.address, topic, partition))
 
@@ -60,9 +68,11 @@ class Node(Brokers):
         yield
         self._broker.process.signal(signal.SIGCONT)
 
+    unwritable = paused
+
 
 class DisklessOnS3(Brokers):
-    """`diskless` on a slow store, whose puts can pause while the broker runs."""
+    """`diskless` on a slow store, whose puts can pause or fail while the broker runs."""
 
     def __init__(self, log: Path) -> None:
         self._s3 = diskless.S3(log.with_suffix(".minio.log"), STORE_LATENCY_SECONDS)
@@ -83,6 +93,12 @@ class DisklessOnS3(Brokers):
                 break
         self._s3.accepts_puts.set()
 
+    @contextmanager
+    def unwritable(self) -> Iterator[None]:
+        self._s3.refuses_puts = True
+        yield
+        self._s3.refuses_puts = False
+
 
 def node(broker: str, program: Path | None, log: Path) -> Node:
     data = Path(directory(WORK, f"situations/{log.stem}"))
@@ -90,7 +106,7 @@ def node(broker: str, program: Path | None, log: Path) -> Node:
         return Node(KafkaNode(data, log, *CONFIGS, *KAFKA_CONFIGS, options=KAFKA_OPTIONS))
     if broker == EXAMPLE:
         return Node(Broker(program, log, f"--data-dir={data}", *CONFIGS))
-    return Node(standalone.Example(DISKLESS, log))
+    return Node(standalone.Example(DISKLESS, log, "--compact"))
 
 
 class Replicas(Brokers):

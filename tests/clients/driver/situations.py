@@ -5,12 +5,12 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TypeVar
 
 import stored
-from applications import MANY_KEYS, NO_ACKS, VARIANTS, Application, Variant
+from applications import EXPIRING, MANY_KEYS, NO_ACKS, VARIANTS, Application, Variant
 from client import COMMAND_SECONDS, Failed
 from kinds import CONFLUENT, JAVA, KAFKA_PYTHON, KAFKAJS, KCAT, SARAMA
 from launcher import Launcher
@@ -23,6 +23,8 @@ TRICKLE_SECONDS = 0.5
 # Enough records to reach each partition.
 FEW = 30
 OUTAGE_SECONDS = 5
+# Clients time out several times, but Java and kafka-python give no record up yet.
+UNWRITABLE_SECONDS = 100
 BACKLOG_PRODUCERS, BACKLOG_PARTITIONS = 8, 32
 BACKLOG_RECORDS, BACKLOG_RECORD_BYTES = 625, 40_000
 # Many keys make large requests. With few, a producer has several batches of one partition in flight.
@@ -101,23 +103,23 @@ def go_on(application: Application) -> Course:
 
 
 def stored_records(launcher: Launcher, topic: str) -> list[list[int]]:
-    """The numbers of the records in each partition, as kcat reads them."""
+    """The numbers of the records in each partition, as kcat reads them. That of a tombstone is its key."""
     env, libraries, *_, kcat = launcher.commands[KCAT]
-    output = "-q", "-s", "value=>i", "-f", r"%p %s\n"
+    output = "-q", "-s", "value=>i", "-f", r"%p %s %k\n"
     command = [env, libraries, kcat, "-b", launcher.address, "-C", "-t", topic, "-e", *output]
     try:
         ran = subprocess.run(command, capture_output=True, text=True, timeout=COMMAND_SECONDS, check=True)
     except subprocess.SubprocessError as error:
         raise Failed(f"kcat cannot read {topic}: {error} {error.stderr}") from error
     logs = defaultdict(list)
-    for partition, number in map(str.split, ran.stdout.splitlines()):
+    for partition, number, *_ in map(str.split, ran.stdout.splitlines()):
         logs[partition].append(int(number))
     return list(logs.values())
 
 
 def conclude(launcher: Launcher, application: Application, course: Course, first_kept: int = 0) -> Outcome:
     """Compares the application's reports with what is stored, and ends it."""
-    topic = application.variant.topic
+    topic = application.topic
     logs, previous = stored_records(launcher, topic), None
     awaited = set() if application.variant.is_acknowledged else application.delivered - set(range(first_kept))
     while awaited.difference(*logs) and previous != (count := sum(map(len, logs))):
@@ -168,10 +170,25 @@ def backlog(node: Node | DisklessOnS3, launcher: Launcher, variants: list[Varian
             time.sleep(OUTAGE_SECONDS)
         if (longest := drain(application, lambda: application.unreported)) is None:
             return conclude(launcher, application, Course([Flaw.PRODUCER_STOPS], 0, application.sent))
-        course = go_on(application)
-        return conclude(launcher, application, Course(course.stopped, max(longest, course.seconds), course.first_later))
+        return conclude(launcher, application, go_on(application).after(longest))
 
     return list(map(run, variants))
+
+
+def unwritable(node: Node | DisklessOnS3, launcher: Launcher, variants: list[Variant]) -> list[Outcome]:
+    def start(variant: Variant) -> Application:
+        node.create(variant.topic, PARTITIONS)
+        application = launcher.application(variant)
+        warm_up(application)
+        return application
+
+    def recover(application: Application) -> Outcome:
+        return conclude(launcher, application, replace(go_on(application), has_timeouts=True))
+
+    applications = side_by_side(start, variants)
+    with node.unwritable():
+        side_by_side(lambda it: trickle(it, lambda: False, UNWRITABLE_SECONDS), applications)
+    return side_by_side(recover, applications)
 
 
 def too_large(node: Node, launcher: Launcher, variants: list[Variant], is_first: bool) -> list[Outcome]:
@@ -257,6 +274,11 @@ def by_chance_in_restart(variant: Variant) -> list[Flaw]:
     return [Flaw.READ_AGAIN, *retried, *unacknowledged, *broken]
 
 
+def by_chance_in_outage(variant: Variant) -> list[Flaw]:
+    """The request that the outage meets may be stored after its client has given it up, or has sent it again."""
+    return [Flaw.STORED_ANYWAY] if variant.is_idempotent else [Flaw.STORED_ANYWAY, Flaw.DUPLICATED]
+
+
 def by_chance_in_refusal(variant: Variant) -> list[Flaw]:
     """With `acks=0` a refusal closes the connection, which the next write may or may not notice."""
     return [] if variant.is_acknowledged else [Flaw.FAILED, Flaw.LOST]
@@ -267,7 +289,8 @@ def by_chance_in_recreation(variant: Variant) -> list[Flaw]:
     return [Flaw.FAILED] if variant.kind == SARAMA else []
 
 
-USUAL = [it for it in VARIANTS if it.mode != NO_ACKS]
+UNEXPIRING = [it for it in VARIANTS if it.mode != EXPIRING]
+USUAL = [it for it in UNEXPIRING if it.mode != NO_ACKS]
 # The others never give a record up, or have `acks` below `all`, which too few replicas do not refuse.
 GIVING_UP = [
     it
@@ -276,9 +299,10 @@ GIVING_UP = [
 ]
 
 RESTART = Situation("restart", restart, USUAL, by_chance_in_restart)
-BACKLOG = Situation("backlog", backlog, VARIANTS)
+BACKLOG = Situation("backlog", backlog, UNEXPIRING)
+UNWRITABLE = Situation("unwritable", unwritable, VARIANTS, by_chance_in_outage)
 LARGE_FIRST = Situation("large-first", partial(too_large, is_first=True), USUAL, by_chance_in_refusal)
 LARGE_LATER = Situation("large-later", partial(too_large, is_first=False), USUAL, by_chance_in_refusal)
 RECREATION = Situation("recreation", recreation, USUAL, by_chance_in_recreation)
 GIVEN_UP = Situation("given-up", given_up, GIVING_UP)
-SITUATIONS = [RESTART, BACKLOG, LARGE_FIRST, LARGE_LATER, RECREATION, GIVEN_UP]
+FAULTS = [RESTART, BACKLOG, UNWRITABLE, LARGE_FIRST, LARGE_LATER, RECREATION, GIVEN_UP]

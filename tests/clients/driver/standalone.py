@@ -33,14 +33,14 @@ def program(example: str) -> Path:
 class Example:
     """An example with a new directory, at an address that it keeps when it is started again."""
 
-    def __init__(self, example: str, log: Path) -> None:
+    def __init__(self, example: str, log: Path, *flags: str) -> None:
         (port,), data = free_ports(1), directory(WORK, "standalone")
         self.name, self.address, self._log = example, f"127.0.0.1:{port}", log
         arguments = {
             "exactly-once": [f"--data-dir={data}", str(port)],
             "diskless": ["--store", data, "--listen", self.address],
         }
-        self._command = [str(program(example)), *arguments[example]]
+        self._command = [str(program(example)), *arguments[example], *flags]
         self.start()
 
     def start(self) -> None:

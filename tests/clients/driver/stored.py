@@ -12,12 +12,14 @@ from client import Failed
 from hosts import PRODUCE, frame
 
 FETCH, METADATA, OFFSET_COMMIT, API_VERSIONS, CREATE_TOPICS, INIT_PRODUCER_ID = 1, 3, 8, 18, 19, 22
-DELETE_TOPICS, INCREMENTAL_ALTER_CONFIGS = 20, 44
-TOPIC_RESOURCE, TOPIC_ALREADY_EXISTS = 2, 36
+LIST_OFFSETS, FIND_COORDINATOR, DELETE_TOPICS, INCREMENTAL_ALTER_CONFIGS = 2, 10, 20, 44
+TOPIC_RESOURCE, EARLIEST = 2, -2
+OFFSET_OUT_OF_RANGE, TOPIC_ALREADY_EXISTS = 1, 36
 CODECS = "none", "gzip", "snappy", "lz4", "zstd"
 # Base offset, length, leader epoch, magic, CRC, attributes, last offset delta.
 BATCH_HEADER = ">qiibIhi"
 CONTROL = 0x20
+RECORD_COUNT_POSITION = 57
 
 
 class StoredBatch(NamedTuple):
@@ -64,10 +66,10 @@ def set_config(address: str, topic: str, name: str, value: str) -> None:
         raise Failed(f"setting {name} of {topic}: error {error}")
 
 
-def log(address: str, topic: str, partition: int) -> bytes:
+def log(address: str, topic: str, partition: int, offset: int = 0) -> bytes:
     """The batches of a partition, committed or not; none if the partition cannot be read yet."""
     limit = 1 << 24
-    body = pack(">iiiibi", -1, 0, 0, limit, 0, 1) + _string(topic) + pack(">iiqi", 1, partition, 0, limit)
+    body = pack(">iiiibi", -1, 0, 0, limit, 0, 1) + _string(topic) + pack(">iiqi", 1, partition, offset, limit)
     # The throttle time, one topic, and the fields of one partition without aborted transactions.
     return _call(address, FETCH, 4, body)[8 + len(_string(topic)) + calcsize(">iihqqii") :]
 
@@ -87,10 +89,31 @@ def batches(address: str, topic: str) -> list[StoredBatch]:
     return [StoredBatch(CODECS[flags & 7], last_delta + 1, bool(flags & CONTROL)) for *_, flags, last_delta in headers]
 
 
+def count(address: str, topic: str) -> int:
+    """The number of records in partition 0, committed or not, without markers. Kafka reads one segment at a time."""
+    offset = total = 0
+    while found := list(split(log(address, topic, 0, offset))):
+        for batch in found:
+            base_offset, *_, flags, last_delta = unpack_from(BATCH_HEADER, batch)
+            total += 0 if flags & CONTROL else unpack_from(">i", batch, RECORD_COUNT_POSITION)[0]
+            offset = base_offset + last_delta + 1
+    return total
+
+
+def first_leader_epoch(address: str, topic: str) -> int:
+    return unpack_from(BATCH_HEADER, log(address, topic, 0))[2]
+
+
 def leads(address: str, topic: str, partition: int) -> bool:
     """Whether the broker serves a fetch of this partition."""
     body = pack(">iiiibi", -1, 0, 0, 1, 0, 1) + _string(topic) + pack(">iiqi", 1, partition, 0, 1)
-    return unpack_from(">h", _call(address, FETCH, 4, body), 16 + len(_string(topic))) == (0,)
+    return unpack_from(">h", _call(address, FETCH, 4, body), 16 + len(_string(topic)))[0] in (0, OFFSET_OUT_OF_RANGE)
+
+
+def starts_at(address: str, topic: str, offset: int) -> bool:
+    """Whether the log of partition 0 has this start offset."""
+    body = pack(">ii", -1, 1) + _string(topic) + pack(">iiq", 1, 0, EARLIEST)
+    return unpack_from(">hqq", _call(address, LIST_OFFSETS, 1, body), 12 + len(_string(topic))) == (0, -1, offset)
 
 
 def describe(address: str, topic: str) -> Topic:
@@ -104,10 +127,19 @@ def describe(address: str, topic: str) -> Topic:
 
 
 def commit_offset(address: str, group: str, topic: str, metadata: str) -> None:
-    """Commits the offset 0 of partition 0, for a group without members."""
-    body = _string(group) + pack(">ihqi", -1, 0, -1, 1) + _string(topic) + pack(">iiq", 1, 0, 0) + _string(metadata)
-    if error := unpack_from(">h", _call(address, OFFSET_COMMIT, 2, body), 12 + len(_string(topic)))[0]:
+    if error := try_commit(address, group, topic, 0, -1, metadata):
         raise Failed(f"committing an offset: error {error}")
+
+
+def try_commit(address: str, group: str, topic: str, offset: int, leader_epoch: int, metadata: str = "") -> int:
+    """Commits an offset of partition 0, for a group without members. Returns the error code."""
+    body = _string(group) + pack(">ihi", -1, 0, 1) + _string(topic) + pack(">iiqi", 1, 0, offset, leader_epoch)
+    return unpack_from(">h", _call(address, OFFSET_COMMIT, 6, body + _string(metadata)), 16 + len(_string(topic)))[0]
+
+
+def has_coordinator(address: str, group: str) -> bool:
+    """The first such request makes Kafka create the topic of the offsets."""
+    return unpack_from(">h", _call(address, FIND_COORDINATOR, 0, _string(group))) == (0,)
 
 
 def init_producer(address: str, transactional_id: str) -> None:

@@ -3,19 +3,24 @@
 from argparse import Namespace
 from collections.abc import Callable, Collection, Iterable
 from functools import partial
+from itertools import product
 from pathlib import Path
 
 import outcomes
 import situation_brokers
 from applications import IDEMPOTENT, NO_ACKS, VARIANTS, Variant
-from kinds import AIOKAFKA, CONFLUENT, FRANZ_GO, JAVA, KAFKA_PYTHON, KAFKAJS, KCAT, SARAMA, WORK, Kind
+from consumer_situations import COMPACTED, CONSUMER_SITUATIONS, EPOCH_ZERO
+from kinds import AIOKAFKA, CONFLUENT, FRANZ_GO, JAVA, KAFKA_GO, KAFKA_PYTHON, KAFKAJS, KCAT, SARAMA, WORK, Kind
 from launcher import Launcher
 from outcomes import RECORDING, Outcome
 from report import Report
 from situation_brokers import DISKLESS, EXAMPLE, KAFKA
-from situations import BACKLOG, GIVEN_UP, LARGE_LATER, RESTART, SITUATIONS, Situation
+from situations import BACKLOG, FAULTS, GIVEN_UP, LARGE_LATER, RESTART, UNWRITABLE, Situation
 
 PREFIX = "situation-"
+SITUATIONS = [*FAULTS, *CONSUMER_SITUATIONS]
+# `diskless` runs these on MinIO. That has one directory, so they run in the process of its other scenarios.
+ON_S3 = BACKLOG, UNWRITABLE
 TITLES = {KAFKA: "Apache Kafka 4.4.0", DISKLESS: "`diskless`", EXAMPLE: "The example broker"}
 # The last outcomes of each scenario.
 RESULTS = WORK / "table"
@@ -26,6 +31,8 @@ BY_DEFAULT = {
     (BACKLOG.name, DISKLESS): [Variant(CONFLUENT), Variant(CONFLUENT, NO_ACKS), Variant(FRANZ_GO)],
     (LARGE_LATER.name, EXAMPLE): [it for it in LARGE_LATER.variants if it.kind in (JAVA, SARAMA, KAFKAJS)],
     (GIVEN_UP.name, EXAMPLE): [Variant(CONFLUENT, IDEMPOTENT)],
+    (COMPACTED.name, DISKLESS): [Variant(KAFKA_GO)],
+    (EPOCH_ZERO.name, DISKLESS): [Variant(JAVA), Variant(FRANZ_GO)],
 }
 
 
@@ -66,7 +73,7 @@ def run_situations(
 
 
 def _start(situation: Situation, broker: str, program: Path | None) -> Callable[[Path], object]:
-    if situation is BACKLOG and broker == DISKLESS:
+    if situation in ON_S3 and broker == DISKLESS:
         return situation_brokers.DisklessOnS3
     return partial(situation_brokers.Replicas if situation is GIVEN_UP else situation_brokers.node, broker, program)
 
@@ -98,7 +105,7 @@ def _worse(situation: Situation, variant: Variant, outcome: Outcome, recorded: d
 
 
 def markdown() -> str:
-    """A table for each broker, from the recording and the last results, and a list of the cells that are worse."""
+    """Two tables for each broker, from the recording and the last results, and a list of the cells that are worse."""
     recorded, lines, notes = outcomes.load(RECORDING), [], []
 
     def cell(situation: Situation, broker: str, variant: Variant) -> str:
@@ -110,10 +117,11 @@ def markdown() -> str:
             notes.append(f"- {TITLES[broker]}, {name}: {', '.join(worse)}.")
         return f"**{outcome}**" if worse else str(outcome)
 
-    for broker, title in TITLES.items():
-        columns = [it for it in SITUATIONS if broker in brokers_of(it)]
+    for situations, (broker, title) in product((FAULTS, CONSUMER_SITUATIONS), TITLES.items()):
+        columns = [it for it in situations if broker in brokers_of(it)]
+        variants = [variant for variant in VARIANTS if any(variant in it.variants for it in columns)]
         rows = [[title, *(it.name for it in columns)], ["---"] * (len(columns) + 1)]
-        rows += [[variant.name, *(cell(it, broker, variant) for it in columns)] for variant in VARIANTS]
+        rows += [[variant.name, *(cell(it, broker, variant) for it in columns)] for variant in variants]
         lines += [*(f"| {' | '.join(row)} |" for row in rows), ""]
     verdict = ["These cells are worse than with Kafka:", "", *notes] if notes else ["No cell is worse than with Kafka."]
     return "\n".join([*lines, *verdict])

@@ -75,7 +75,8 @@ public final class Application {
             while (true) {
                 try {
                     for (var record : consumer.poll(SECOND)) {
-                        System.out.println("read " + ByteBuffer.wrap(record.value()).getInt());
+                        byte[] value = record.value();
+                        System.out.println("read " + (value == null ? record.key() : ByteBuffer.wrap(value).getInt()));
                     }
                 } catch (KafkaException error) {
                     System.out.println("error " + oneLine(error));

@@ -38,7 +38,7 @@ const commands = {
     consumer.on(consumer.events.CRASH, event => console.log(`error ${oneLine(event.payload.error)}`))
     await consumer.connect()
     await consumer.subscribe({ topics: [topic], fromBeginning: true })
-    await consumer.run({ eachMessage: async ({ message }) => console.log(`read ${message.value?.readInt32BE()}`) })
+    await consumer.run({ eachMessage: async ({ message }) => console.log(`read ${message.value?.readInt32BE() ?? message.key}`) })
   },
 }
 

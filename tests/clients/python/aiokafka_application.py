@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 
-from application import execute, report_delivery
+from application import Record, execute, report_delivery
 
 T = TypeVar("T")
 Client = TypeVar("Client", AIOKafkaConsumer, AIOKafkaProducer)
@@ -40,10 +40,15 @@ class Aiokafka:
 
         self._run(send())
 
-    def subscribe(self, topic: str) -> Callable[[], list[bytes]]:
+    def subscribe(self, topic: str) -> Callable[[], list[Record]]:
         configs = {"bootstrap_servers": self._broker, "group_id": topic, "auto_offset_reset": "earliest"}
         consumer = self._run(started(partial(AIOKafkaConsumer, topic, **configs)))
-        return lambda: [self._run(consumer.getone()).value]
+
+        def poll() -> list[Record]:
+            record = self._run(consumer.getone())
+            return [(record.key, record.value)]
+
+        return poll
 
 
 if __name__ == "__main__":

@@ -6,6 +6,9 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
+# A key and a value.
+Record = tuple[bytes, bytes | None]
+
 _output = threading.Lock()
 
 
@@ -13,8 +16,8 @@ class Library(Protocol):
     def send(self, topic: str, key: bytes, value: bytes) -> None:
         """Hands a record to the producer, which calls `report_delivery` later."""
 
-    def subscribe(self, topic: str) -> Callable[[], Iterable[bytes]]:
-        """Joins a group that is named like the topic. Returns a function that polls for the values of records."""
+    def subscribe(self, topic: str) -> Callable[[], Iterable[Record]]:
+        """Joins a group that is named like the topic. Returns a function that polls for records."""
 
 
 def _say(*words: object) -> None:
@@ -46,8 +49,8 @@ def _consume(library: Library, topic: str) -> None:
     poll = library.subscribe(topic)
     while True:
         try:
-            for value in poll():
-                _say("read", _number(value))
+            for key, value in poll():
+                _say("read", key.decode() if value is None else _number(value))
         except Exception as error:  # The driver judges each error.
             _say("error", repr(error))
             time.sleep(1)

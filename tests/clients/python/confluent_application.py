@@ -6,9 +6,14 @@ from collections.abc import Callable, Iterator
 
 from confluent_kafka import Consumer, KafkaException, Producer
 
-from application import execute, report_delivery
+from application import Record, execute, report_delivery
 
-MODES = {"default": {}, "idempotent": {"enable.idempotence": True}, "acks=0": {"acks": 0}}
+MODES = {
+    "default": {},
+    "idempotent": {"enable.idempotence": True},
+    "expiring": {"enable.idempotence": True, "message.timeout.ms": 30_000},
+    "acks=0": {"acks": 0},
+}
 
 
 class Confluent:
@@ -28,16 +33,16 @@ class Confluent:
         """Gives up the records that are not in flight."""
         self._producer.purge(in_flight=False)
 
-    def subscribe(self, topic: str) -> Callable[[], Iterator[bytes]]:
+    def subscribe(self, topic: str) -> Callable[[], Iterator[Record]]:
         consumer = Consumer(self._configs | {"group.id": topic, "auto.offset.reset": "earliest"})
         consumer.subscribe([topic])
 
-        def poll() -> Iterator[bytes]:
+        def poll() -> Iterator[Record]:
             if (message := consumer.poll(1)) is None:
                 return
             if message.error():
                 raise KafkaException(message.error())
-            yield message.value()
+            yield message.key(), message.value()
 
         return poll
 

@@ -4,7 +4,7 @@ import logging
 import sys
 from collections.abc import Callable
 
-from application import execute, report_delivery
+from application import Record, execute, report_delivery
 from kafka import KafkaConsumer, KafkaProducer
 
 
@@ -18,9 +18,9 @@ class KafkaPython:
         delivery.add_callback(lambda _: report_delivery(value, None))
         delivery.add_errback(lambda error: report_delivery(value, error))
 
-    def subscribe(self, topic: str) -> Callable[[], list[bytes]]:
+    def subscribe(self, topic: str) -> Callable[[], list[Record]]:
         consumer = KafkaConsumer(topic, bootstrap_servers=self._broker, group_id=topic, auto_offset_reset="earliest")
-        return lambda: [record.value for records in consumer.poll(timeout_ms=1000).values() for record in records]
+        return lambda: [(it.key, it.value) for records in consumer.poll(timeout_ms=1000).values() for it in records]
 
 
 if __name__ == "__main__":

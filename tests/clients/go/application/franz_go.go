@@ -28,7 +28,7 @@ func (client franzGo) consume(topic string) {
 	for {
 		fetches := consumer.PollFetches(context.Background())
 		fetches.EachError(func(_ string, _ int32, err error) { reportError(err) })
-		fetches.EachRecord(func(read *kgo.Record) { reportRead(read.Value) })
+		fetches.EachRecord(func(read *kgo.Record) { reportRead(read.Key, read.Value) })
 		if fetches.Err() != nil {
 			time.Sleep(time.Second)
 		}

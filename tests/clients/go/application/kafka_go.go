@@ -8,6 +8,9 @@ import (
 	"github.com/segmentio/kafka-go"
 )
 
+// kafka-go hands transaction markers to the application, and only their size tells them from records.
+const markerValueBytes = 6
+
 type kafkaGo struct {
 	broker string
 	writer *kafka.Writer
@@ -40,7 +43,11 @@ func (client kafkaGo) consume(topic string) {
 		// ReadMessage would drop a record whose commit fails.
 		read, err := reader.FetchMessage(context.Background())
 		if err == nil {
-			reportRead(read.Value)
+			if len(read.Value) == markerValueBytes {
+				reportError(errors.New("a transaction marker was read as a record"))
+			} else {
+				reportRead(read.Key, read.Value)
+			}
 			err = reader.CommitMessages(context.Background(), read)
 		}
 		if err != nil {

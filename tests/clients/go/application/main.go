@@ -46,8 +46,13 @@ func reportDelivery(value []byte, err error) {
 	}
 }
 
-func reportRead(value []byte) {
-	fmt.Println("read", numberOf(value))
+// reportRead prints the key of a tombstone as its number.
+func reportRead(key, value []byte) {
+	if len(value) == 0 {
+		fmt.Println("read", string(key))
+	} else {
+		fmt.Println("read", numberOf(value))
+	}
 }
 
 func reportError(err error) {

@@ -69,7 +69,7 @@ func (claimReader) Cleanup(sarama.ConsumerGroupSession) error { return nil }
 
 func (claimReader) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
 	for read := range claim.Messages() {
-		reportRead(read.Value)
+		reportRead(read.Key, read.Value)
 		session.MarkMessage(read, "")
 	}
 	return nil
