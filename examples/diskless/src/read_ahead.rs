@@ -12,10 +12,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
-/// librdkafka's `socket.timeout.ms`. Before that, the client would go on sending its whole backlog.
-const DELAY: Duration = Duration::from_secs(60);
+/// Shorter waits are usual under load.
+const DELAY: Duration = Duration::from_secs(5);
+/// About what the socket holds anyway. Further bytes could be the backlog of a client that is still there,
+/// whose requests would then time out.
+const EARLY_BYTES: usize = 1 << 20;
+/// librdkafka's `socket.timeout.ms`, by which it has left.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The bytes of a stream that were read before their turn.
 #[derive(Default)]
@@ -44,6 +49,7 @@ impl ReadAhead {
         mut stream: impl AsyncBufRead + Unpin,
         memory: &Arc<Semaphore>,
     ) {
+        let start = Instant::now();
         sleep(DELAY).await;
         let mut checked = 0;
         loop {
@@ -58,12 +64,15 @@ impl ReadAhead {
                 head = Head { length: length as usize, api_key };
                 checked = self.bytes.remaining() - rest.len();
             }
+            if self.bytes.remaining() >= EARLY_BYTES {
+                sleep_until(start + CLIENT_TIMEOUT).await;
+            }
             let Ok(arrived @ [_, ..]) = stream.fill_buf().await else { return };
             let count = arrived.len();
             let permits = count.try_into().unwrap_or(u32::MAX);
             let Ok(permit) = Arc::clone(memory).acquire_many_owned(permits).await else { return };
             match &mut self.memory {
-                Some(held) => held.merge(permit),
+                Some(earlier) => earlier.merge(permit),
                 None => self.memory = Some(permit),
             }
             self.bytes.get_mut().extend_from_slice(arrived);

@@ -287,7 +287,9 @@ def of_diskless(report: Report, brokers: Brokers, launcher: Launcher, kinds: Ite
         s3.accepts_puts.clear()
         fillers = [threads.submit(stored.probe, address, FILLER, 1_000_000) for _ in range(OVERFLOW_MB)]
         try:
-            wait("the queue is full", lambda: brokers.has_logged('limit="queued_bytes_max"'))
+            # On a slow machine the first put is overdue before the queue has all its bytes.
+            limits = 'limit="queued_bytes_max"', 'limit="age of the oldest write"'
+            wait("the queue is full", lambda: any(map(brokers.has_logged, limits)))
             producers.send()
             time.sleep(1)
         finally:

@@ -48,12 +48,15 @@ fn a_store_that_fails_for_a_minute_only_delays_the_clients() {
 #[test]
 fn an_outage_drops_the_requests_of_a_client_that_has_left_a_full_pipeline() {
     const REQUESTS: usize = 40;
-    for version in [8, BY_NAME] {
+    // The end of the large requests is beyond what the broker reads ahead at first.
+    for (version, value_bytes, seconds) in
+        [(8, 1_000, 6), (BY_NAME, 1_000, 6), (BY_NAME, 60_000, 70)]
+    {
         for (stays, last_acks, stored) in [(false, 1, 1), (false, 0, REQUESTS), (true, 1, REQUESTS)]
         {
             run(0, async |world| {
                 let mut client = with_records(&world, 0).await;
-                let values = (0..REQUESTS).map(|it| format!("{it:01000}"));
+                let values = (0..REQUESTS).map(|it| format!("{it:0value_bytes$}"));
                 let mut stream = world.connect().await;
                 world.store.behaviour().put_latency = Duration::from_secs(1_000);
                 for (index, value) in values.clone().enumerate() {
@@ -71,7 +74,7 @@ fn an_outage_drops_the_requests_of_a_client_that_has_left_a_full_pipeline() {
                 if !stays {
                     stream.shutdown().await.unwrap();
                 }
-                sleep(Duration::from_secs(70)).await;
+                sleep(Duration::from_secs(seconds)).await;
                 world.store.behaviour().put_latency = Duration::ZERO;
                 sleep(Duration::from_secs(60)).await;
                 let found = client.read_all(0).await;
