@@ -65,7 +65,7 @@ fn a_follower_gets_each_empty_batch() {
     }
     for version in VERSIONS {
         let request = of_follower(version, request(version, &[from(LED, 0, 0)]));
-        assert_eq!(offsets(&host.serve(version, request)), [Vec::from_iter(0..10)]);
+        assert_eq!(offsets(&host.serve(version, request)), [(0..10).collect::<Vec<_>>()]);
     }
 }
 
