@@ -76,6 +76,16 @@ impl Workload {
             _ => Self::Busy,
         }
     }
+
+    /// The configs of its brokers, and its faults.
+    fn conditions(self, dice: &Dice) -> (fn(&Dice) -> BrokerConfig, Faults) {
+        match self {
+            Self::Merging => (copying_config, Faults::AtMerges),
+            Self::Compacting if dice.one_in(2) => (compacting_config, Faults::AtCompactions),
+            Self::Compacting => (compacting_config, Faults::All),
+            Self::Busy | Self::Wide | Self::Quiet => (small_config, Faults::All),
+        }
+    }
 }
 
 /// The config of one start. Each limit is small enough to be reached.
@@ -204,12 +214,7 @@ fn run_workload(seed: u64) -> (Reached, FaultyStore) {
     if release.is_some() {
         tasks.push(Box::pin(tables::alter_released(client(), released_topics)));
     }
-    let configs = match workload {
-        Workload::Merging => copying_config,
-        Workload::Compacting => compacting_config,
-        _ => small_config,
-    };
-    let faults = if is_merging { Faults::AtMerges } else { Faults::All };
+    let (configs, faults) = workload.conditions(dice);
     let mut world = World::new(configs, faults, dice, &links, ledger, objects);
     run_clients(&mut world, tasks);
     let (mut reached, store) = world.finish();

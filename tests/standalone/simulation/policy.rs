@@ -76,7 +76,7 @@ impl Settings {
         Self {
             cleanup: dice.pick(&["compact", "compact,delete", "compact,delete", "delete"]),
             retention_ms: dice.pick(&[-1, -1, 1_500]),
-            lag_ms: dice.pick(&[0, 0, 1_000]),
+            lag_ms: dice.pick(&[0, 4_000]),
             compression: dice.pick(&["producer", "uncompressed", gzip]),
         }
     }

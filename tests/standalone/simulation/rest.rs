@@ -77,7 +77,9 @@ fn check_compacted(host: &mut Host, topic: &str, partition: i32) {
 /// Flips a bit in a batch of `table`, and makes that partition due.
 fn check_lasting_damage(host: &mut Host, dice: &Dice) {
     let fetched = fetch_committed(host, "table", 0, 0).records.unwrap_or_default();
-    let stored: Vec<_> = batches(&fetched).map(|it| it.bytes()).collect();
+    // Another partition can have a marker or an empty batch with the same bytes.
+    let unique = batches(&fetched).filter(|it| it.header().count > 0 && !it.header().is_control);
+    let stored: Vec<_> = unique.map(|it| it.bytes()).collect();
     if stored.is_empty() {
         return;
     }

@@ -105,20 +105,21 @@ pub(super) async fn change(client: Client<'_>) {
         client.send_create(topic).await;
         let log = (topic, 0);
         let mut settings = Settings::FIRST;
-        for _ in 0..dice.below(60) {
-            match dice.below(6) {
+        for step in 0..dice.below(60) {
+            // Settings have to last for a while, or the ledger cannot tell which have allowed a removal.
+            match if step == 0 { 0 } else { dice.below(8) } {
                 _ if is_over(client) => return,
-                0 | 1 => {
+                0 => {
                     settings = Settings::random(dice);
                     client.alter(topic, settings).await;
                 }
-                2 if settings.deletes() => {
+                1 if settings.deletes() => {
                     let end_offset =
                         client.write(&mut writer, log, &updates(client)).await.unwrap();
                     client.delete_records(log, (end_offset - dice.pick(&[1, 5, 20])).max(0)).await;
                 }
                 // Only this client alters the topic, so it knows that no attempt is refused.
-                3 | 4 if !settings.compacts() => {
+                2..6 if !settings.compacts() => {
                     let mut records = updates(client);
                     records[0].key = None;
                     client.write(&mut writer, log, &records).await.unwrap();

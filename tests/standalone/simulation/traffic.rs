@@ -200,13 +200,17 @@ pub(super) async fn sample(client: Client<'_>) {
     let dice = client.dice;
     while !is_over(client) {
         client.pause(40).await;
-        let is_any = dice.one_in(2);
+        let wanted = dice.pick::<fn(Policy) -> bool>(&[
+            |_| true,
+            Policy::may_compact,
+            |it| it == Policy::Changing,
+        ]);
         let logs: Vec<_> = {
             let ledger = client.ledger();
             let has_records = ledger.logs.iter().filter(|(id, log)| {
                 let topic = &ledger.topics[id.0];
                 log.start_offset < log.end_offset
-                    && (is_any || topic.policy.may_compact())
+                    && wanted(topic.policy)
                     && topic.id.is_some()
                     && topic.state != TopicState::Deleted
             });

@@ -25,8 +25,8 @@ const TICK_MS: i64 = 10;
 const STALL_MS: u32 = 1_500;
 /// The longest pause of a broker. Another can meanwhile take several checkpoints.
 const PAUSE_MS: u32 = 5_000;
-/// For how long [`Faults::AtMerges`] last.
-const MERGE_FAULTS_MS: i64 = 1_000;
+/// For how long the faults last that a copy has set off.
+const COPY_FAULTS_MS: i64 = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Faults {
@@ -36,6 +36,8 @@ pub(super) enum Faults {
     /// All, but only during a merge and for a while after it. Otherwise the storage has no delay, since
     /// a broker would make too few copies to merge them.
     AtMerges,
+    /// Likewise at some copies of compaction. With faults throughout, a run has only a few rounds.
+    AtCompactions,
 }
 
 struct Node {
@@ -91,8 +93,8 @@ pub(super) struct World<'a> {
     outage_end_ms: i64,
     /// A write whose batches cannot be read, and until when.
     unreadable: Option<(String, i64)>,
-    /// When [`Faults::AtMerges`] end, until the next merge.
-    merge_faults_end_ms: i64,
+    /// When the faults end that a copy has set off.
+    copy_faults_end_ms: i64,
     /// When the damaged write is restored.
     repair_ms: i64,
 }
@@ -123,7 +125,7 @@ impl<'a> World<'a> {
             operations: Vec::new(),
             outage_end_ms: 0,
             unreadable: None,
-            merge_faults_end_ms: 0,
+            copy_faults_end_ms: 0,
             repair_ms: 0,
         }
     }
@@ -179,11 +181,12 @@ impl<'a> World<'a> {
     }
 
     fn has_fault(&self, one_in: u32) -> bool {
-        self.has_faults() && !self.awaits_merge() && self.dice.one_in(one_in)
+        self.has_faults() && !self.awaits_copy() && self.dice.one_in(one_in)
     }
 
-    fn awaits_merge(&self) -> bool {
-        self.faults == Faults::AtMerges && self.now_ms() >= self.merge_faults_end_ms
+    fn awaits_copy(&self) -> bool {
+        matches!(self.faults, Faults::AtMerges | Faults::AtCompactions)
+            && self.now_ms() >= self.copy_faults_end_ms
     }
 
     fn has_broker_fault(&self, one_in: u32) -> bool {
@@ -241,11 +244,16 @@ impl<'a> World<'a> {
         let task = copies::kind_of(request)
             .or_else(|| self.store.is_rebuilt_by(request).then_some("rebuild"));
         self.reached.extend(task.map(String::from));
-        if task == Some("merge") {
-            self.merge_faults_end_ms = self.now_ms() + MERGE_FAULTS_MS;
+        let begins_faults = match self.faults {
+            Faults::AtMerges => task == Some("merge"),
+            Faults::AtCompactions => task == Some("compaction") && self.dice.one_in(10),
+            Faults::SpareBroker | Faults::All => false,
+        };
+        if begins_faults {
+            self.copy_faults_end_ms = self.now_ms() + COPY_FAULTS_MS;
         }
         let one_in = match (task, request) {
-            (Some("merge"), _) if self.faults == Faults::AtMerges => 1,
+            _ if begins_faults => 1,
             (Some("merge" | "rebuild"), _) => 3,
             (Some("move"), _) => 4,
             (Some(_), _) => 6,
@@ -368,7 +376,7 @@ impl<'a> World<'a> {
     }
 
     fn storage_deadline(&self, request: &StorageRequest) -> i64 {
-        if self.awaits_merge() {
+        if self.awaits_copy() {
             return self.now_ms();
         }
         let is_list = matches!(request, StorageRequest::List { .. });
