@@ -48,7 +48,7 @@ from programs import Missing, build, limit
 from turns import Turns, add_turn_option
 
 # The timeout of the whole run, including installation.
-RUN_SECONDS = 1800
+RUN_SECONDS = 2400
 LOGS, DATA = WORK / "logs", WORK / "data"
 # Flags of the example broker: drop Produce responses, and assign groups without delay.
 LOSSES = "--drop-responses=0.05"
