@@ -71,7 +71,7 @@ fn a_backlog_crosses_a_slow_link_once_and_without_a_timeout() {
 }
 
 #[test]
-fn producers_do_not_wait_for_room_while_each_put_takes_three_seconds() {
+fn producers_keep_their_rate_while_each_put_takes_three_seconds() {
     const IN_FLIGHT: usize = 5;
     const ROUNDS: u32 = 20;
     const PUT: Duration = Duration::from_secs(3);
