@@ -90,3 +90,19 @@ fn a_burst_of_effects_leaves_little_memory() {
     let limit = 1_024 * size_of::<ReplicaEffect>();
     assert!(held.bytes_current <= limit.try_into().unwrap(), "{held:?}");
 }
+
+#[test]
+fn fetches_that_expire_behind_a_waiting_one_leave_no_memory() {
+    let mut host = Host::single_voter_leader();
+    send_delayed_fetch(&mut host, 10, i32::MAX);
+    let mut expire = |count| {
+        for _ in 0..count {
+            send_delayed_fetch(&mut host, 11, 1);
+            host.advance(1);
+            assert_eq!(host.replies().len(), 1);
+        }
+    };
+    expire(10);
+    let memory = measure(|| expire(5_000));
+    assert!(memory.bytes_current < 1_000, "{memory:?}");
+}

@@ -1,5 +1,6 @@
 //! The leader: serving and delaying fetches, from its election to its resignation.
 
+use super::delayed_fetches::DelayedFetch;
 use super::epoch_limit::EpochSource;
 use super::voter_changes::LeaderOnlyState;
 use super::writes::Accumulator;
@@ -18,7 +19,6 @@ use crate::kraft::voters::ReplicaKey;
 use crate::random::Random;
 use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// The body of a `Fetch` response; the host reads the records.
@@ -34,62 +34,6 @@ pub(super) struct RejectedFetches {
     first_rejected_at: Monotonic,
     /// The time of the latest rejection.
     last_rejected_at: Monotonic,
-}
-
-/// A delayed fetch, which waits for records or for a new high watermark.
-#[derive(Clone, Debug)]
-struct DelayedFetch {
-    id: RequestId,
-    header: RequestHeader<'static>,
-    request: FetchRecordsRequest,
-    deadline: Monotonic,
-}
-
-/// The fetches that wait for the leader's next append, in order of arrival. All of them are at the
-/// log end offset. Kafka: `fetchPurgatory`.
-#[derive(Clone, Debug, Default)]
-pub(super) struct DelayedFetches {
-    /// By sequence number.
-    fetches: BTreeMap<u64, DelayedFetch>,
-    /// The deadline and sequence number of each fetch.
-    deadlines: BTreeSet<(Monotonic, u64)>,
-    next_sequence: u64,
-}
-
-impl DelayedFetches {
-    /// The maximum number of delayed fetches. Each fetching replica has one delayed fetch.
-    const MAX_FETCHES: usize = 10_000;
-
-    pub(super) fn len(&self) -> usize {
-        self.fetches.len()
-    }
-
-    /// Delays a fetch. If the limit is exceeded, evicts and returns the fetch with the latest
-    /// deadline. So fetches with a very long `max_wait_ms` cannot displace the fetches of replicas,
-    /// which wait for 500 ms.
-    fn delay(&mut self, fetch: DelayedFetch) -> Option<DelayedFetch> {
-        let sequence = self.next_sequence;
-        self.next_sequence = sequence.wrapping_add(1);
-        self.deadlines.insert((fetch.deadline, sequence));
-        self.fetches.insert(sequence, fetch);
-        if self.fetches.len() <= Self::MAX_FETCHES {
-            return None;
-        }
-        let (_, evicted_sequence) = self.deadlines.pop_last()?;
-        self.fetches.remove(&evicted_sequence)
-    }
-
-    /// Milliseconds until the next delayed fetch expires.
-    pub(super) fn wait_ms(&self, now: Monotonic) -> Option<i64> {
-        self.deadlines.first().map(|(deadline, _)| deadline.millis_since(now))
-    }
-
-    /// Removes and returns the next expired fetch, if any.
-    fn pop_expired(&mut self, now: Monotonic) -> Option<DelayedFetch> {
-        self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
-        let (_, sequence) = self.deadlines.pop_first()?;
-        self.fetches.remove(&sequence)
-    }
 }
 
 impl Replica {
@@ -273,7 +217,7 @@ impl Replica {
 
     /// Completes all delayed fetches: there are new records, or the high watermark has moved.
     pub(super) fn complete_delayed_fetches(&mut self, context: &mut Context<'_>) {
-        for delayed in core::mem::take(&mut self.delayed_fetches).fetches.into_values() {
+        while let Some(delayed) = self.delayed_fetches.pop_oldest() {
             self.complete_fetch(&delayed, context);
         }
     }
@@ -300,7 +244,7 @@ impl Replica {
 
     /// Fails all delayed fetches.
     pub(super) fn fail_delayed_fetches(&mut self, error: ErrorCode) {
-        for delayed in core::mem::take(&mut self.delayed_fetches).fetches.into_values() {
+        while let Some(delayed) = self.delayed_fetches.pop_oldest() {
             let body = self.empty_fetch_body();
             let response = self.response_with_endpoints(
                 &delayed.header,

@@ -1,10 +1,10 @@
 //! A replica's lifecycle: start, timeouts, resignation and shutdown.
 
+use super::connections::Connections;
+use super::delayed_fetches::DelayedFetches;
 use super::epoch_limit::EpochLimit;
-use super::leader::DelayedFetches;
 use super::listener::ListenerContext;
 use super::mistakes::Call;
-use super::peers::Connections;
 use super::stats::Counters;
 use super::wrong_values::{ReportCheck, check_storage};
 use super::{Context, Fatal, Replica};
@@ -214,8 +214,8 @@ impl Replica {
         let end_offset = self.flush_requested_offset.min(self.log.end_offset());
         let flush =
             (self.flushed_offset < end_offset).then_some(ReplicaEffect::Flush { end_offset });
-        let others = [self.pending_log_change.as_ref(), self.listener_context.pending_delivery()];
-        flush.into_iter().chain(others.into_iter().flatten().cloned())
+        let others = [self.pending_log_change.clone(), self.listener_context.pending_delivery()];
+        flush.into_iter().chain(others.into_iter().flatten())
     }
 
     /// When to call [`handle_timeout`](Self::handle_timeout); at once, if that time has passed.
@@ -227,7 +227,7 @@ impl Replica {
     /// Runs the work that is due: expires timeouts, sends requests, writes records.
     ///
     /// O(1), a few nanoseconds, if nothing is due. With n delayed fetches (at most 10,000),
-    /// expiring one is O(log n), and writing new records completes all of them in O(n).
+    /// expiring one is O(log n), and writing new records completes all of them in O(n log n).
     pub fn handle_timeout(&mut self, random: &mut dyn Random, now: Monotonic) {
         self.host_calls.made(Call::HandleTimeout);
         if self.is_idle(now) {

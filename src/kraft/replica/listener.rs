@@ -4,8 +4,25 @@ use super::mistakes::Call;
 use super::{Fatal, Replica};
 use crate::kraft::effect::ReplicaEffect;
 use crate::kraft::epoch::EpochState;
+use crate::kraft::log::OffsetAndEpoch;
 use crate::random::Random;
 use crate::time::Monotonic;
+
+/// What the state machine has to apply. It is much smaller than its effect.
+#[derive(Clone, Copy, Debug)]
+enum Delivery {
+    Records { from: i64, to: i64 },
+    Snapshot(OffsetAndEpoch),
+}
+
+impl Delivery {
+    const fn effect(self) -> ReplicaEffect {
+        match self {
+            Self::Records { from, to } => ReplicaEffect::Deliver { from, to },
+            Self::Snapshot(snapshot) => ReplicaEffect::LoadSnapshot(snapshot),
+        }
+    }
+}
 
 /// Tracks the records and leader changes that were delivered to the state machine. Kafka:
 /// `ListenerContext`.
@@ -15,7 +32,7 @@ pub(super) struct ListenerContext {
     /// bootstrap checkpoint.
     next_offset: Option<i64>,
     /// The last delivery, until the state machine has applied it.
-    pending_delivery: Option<ReplicaEffect>,
+    pending_delivery: Option<Delivery>,
     /// The leader id and epoch of the last `LeaderChanged` notification.
     last_notified: (Option<i32>, i32),
     /// Whether notifications are enabled. The first `notify_state_machine` call enables them.
@@ -33,8 +50,8 @@ impl ListenerContext {
     }
 
     /// The delivery that the state machine has not applied yet.
-    pub(super) const fn pending_delivery(&self) -> Option<&ReplicaEffect> {
-        self.pending_delivery.as_ref()
+    pub(super) fn pending_delivery(&self) -> Option<ReplicaEffect> {
+        self.pending_delivery.map(Delivery::effect)
     }
 
     /// The offset below which the state machine has applied all records.
@@ -45,9 +62,9 @@ impl ListenerContext {
     /// The end offset of the last delivery.
     pub(super) fn delivered_offset(&self) -> i64 {
         match self.pending_delivery {
-            Some(ReplicaEffect::Deliver { to, .. }) => to,
-            Some(ReplicaEffect::LoadSnapshot(snapshot)) => snapshot.offset,
-            _ => self.applied_offset(),
+            Some(Delivery::Records { to, .. }) => to,
+            Some(Delivery::Snapshot(snapshot)) => snapshot.offset,
+            None => self.applied_offset(),
         }
     }
 }
@@ -98,7 +115,7 @@ impl Replica {
         if next_offset.is_none_or(|next_offset| next_offset < log_start_offset)
             && let Some(snapshot) = self.log.latest_snapshot()
         {
-            self.queue_delivery(ReplicaEffect::LoadSnapshot(snapshot));
+            self.queue_delivery(Delivery::Snapshot(snapshot));
             return Ok(());
         }
         let from = next_offset.unwrap_or(0);
@@ -107,14 +124,14 @@ impl Replica {
             return Err(Fatal::SnapshotMissing { offset: from });
         }
         if from < high_watermark {
-            self.queue_delivery(ReplicaEffect::Deliver { from, to: high_watermark });
+            self.queue_delivery(Delivery::Records { from, to: high_watermark });
         }
         Ok(())
     }
 
-    fn queue_delivery(&mut self, effect: ReplicaEffect) {
-        self.listener_context.pending_delivery = Some(effect.clone());
-        self.push_effect(effect);
+    fn queue_delivery(&mut self, delivery: Delivery) {
+        self.listener_context.pending_delivery = Some(delivery);
+        self.push_effect(delivery.effect());
     }
 
     /// Notifies the state machine of a new leader. If this replica is the leader, the notification
@@ -125,6 +142,9 @@ impl Replica {
         let (leader_id, epoch) = (state.leader_id(), state.epoch());
         let (last_leader_id, last_epoch) = self.listener_context.last_notified;
         let is_new = epoch > last_epoch || leader_id.is_some() && last_leader_id.is_none();
+        if !is_new {
+            return;
+        }
         let may_notify = match state {
             EpochState::Resigned(_) => false,
             EpochState::Leader(leader) => self
@@ -133,7 +153,7 @@ impl Replica {
                 .is_some_and(|next| next > leader.epoch_start_offset()),
             _ => true,
         };
-        if is_new && may_notify && self.listener_context.is_listening {
+        if may_notify && self.listener_context.is_listening {
             self.listener_context.last_notified = (leader_id, epoch);
             self.push_effect(ReplicaEffect::LeaderChanged { leader_id, epoch });
         }

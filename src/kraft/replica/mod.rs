@@ -10,6 +10,8 @@ mod requests;
 
 mod peers;
 
+mod connections;
+
 mod election;
 
 mod epoch_limit;
@@ -17,6 +19,8 @@ mod epoch_limit;
 mod follower;
 
 mod leader;
+
+mod delayed_fetches;
 
 mod writes;
 
@@ -48,12 +52,13 @@ use crate::kraft::quorum::{QuorumState, TransitionError};
 use crate::random::Random;
 use crate::time::Monotonic;
 use alloc::collections::VecDeque;
+use connections::Connections;
+use delayed_fetches::DelayedFetches;
 use epoch_limit::EpochLimit;
-use leader::{DelayedFetches, RejectedFetches};
+use leader::RejectedFetches;
 use lifecycle::Shutdown;
 use listener::ListenerContext;
 use mistakes::Call;
-use peers::Connections;
 use snapshots::SnapshotDownload;
 use stats::Counters;
 use thiserror::Error;

@@ -1,6 +1,7 @@
-//! Logic common to all RPCs: request validation, response building, the limit of one in-flight
-//! request per node, and handling of the epoch and leader in every response.
+//! Logic common to all RPCs: request validation, response building, and handling of the epoch and
+//! leader in every response.
 
+use super::connections::SendOutcome;
 use super::epoch_limit::EpochSource;
 use super::mistakes::Call;
 use super::{Context, Fatal, Replica};
@@ -10,192 +11,12 @@ use crate::kraft::effect::{Correlation, Persist, ReplicaEffect, Reply};
 use crate::kraft::epoch::ReplicaRole;
 use crate::kraft::message::{Answer, Node, PartitionAnswer, Request, RequestHeader, Response};
 use crate::kraft::voter_changes::Connection;
-use crate::kraft::voters::{Endpoints, ReplicaKey};
+use crate::kraft::voters::{Endpoints, ListenerName, ReplicaKey};
 use crate::random::Random;
 use crate::request_id::RequestId;
 use crate::time::Monotonic;
-use alloc::collections::{BTreeMap, VecDeque};
-use alloc::vec::Vec;
 use core::hash::BuildHasher as _;
-use core::num::NonZeroU32;
 use foldhash::fast::FixedState;
-
-/// The state of a connection that is not idle.
-#[derive(Clone, Copy, Debug)]
-enum ConnectionState {
-    /// A request waits for its response.
-    InFlight { correlation: Correlation, sent_at: Monotonic },
-    /// The last request failed.
-    BackingOff { failed_at: Monotonic },
-}
-
-/// The outcome of an attempt to send a request.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct SendOutcome {
-    /// The request's correlation id, if it was sent.
-    pub(super) correlation: Option<Correlation>,
-    /// Milliseconds until something may be sent to this node again.
-    pub(super) wait_ms: i64,
-}
-
-/// The connections of a replica. Kafka: `RequestManager`.
-///
-/// A node that is known by two ids, as a voter and as a bootstrap server, has two connections.
-#[derive(Clone, Debug)]
-pub(super) struct Connections {
-    /// By node id. A node without an entry is idle.
-    states: BTreeMap<i32, ConnectionState>,
-    bootstrap_servers: Vec<Node>,
-    retry_backoff_ms: i64,
-    request_timeout_ms: i64,
-    next_correlation_id: u64,
-}
-
-impl Connections {
-    pub(super) fn new(
-        bootstrap_servers: Vec<Node>,
-        retry_backoff_ms: u32,
-        request_timeout_ms: u32,
-    ) -> Self {
-        Self {
-            states: BTreeMap::new(),
-            bootstrap_servers,
-            retry_backoff_ms: retry_backoff_ms.into(),
-            // A request that times out at once would be retried in a busy loop.
-            request_timeout_ms: i64::from(request_timeout_ms).max(1),
-            next_correlation_id: 0,
-        }
-    }
-
-    /// Milliseconds until the node is idle again.
-    fn remaining_ms(&self, state: ConnectionState, now: Monotonic) -> i64 {
-        let (since, limit) = match state {
-            ConnectionState::InFlight { sent_at, .. } => (sent_at, self.request_timeout_ms),
-            ConnectionState::BackingOff { failed_at } => (failed_at, self.retry_backoff_ms),
-        };
-        limit.saturating_sub(now.millis_since(since)).max(0)
-    }
-
-    /// Sends a request to a node, unless a request is in flight to it or the connection is backing
-    /// off. A request that has timed out is dropped, and its late response is ignored.
-    pub(super) fn send(
-        &mut self,
-        to: Node,
-        request: Request,
-        fingerprint: u64,
-        effects: &mut VecDeque<ReplicaEffect>,
-        now: Monotonic,
-    ) -> SendOutcome {
-        let wait_ms = self.states.get(&to.id).map_or(0, |state| self.remaining_ms(*state, now));
-        if wait_ms > 0 {
-            return SendOutcome { correlation: None, wait_ms };
-        }
-        let correlation = Correlation { node: to.id, id: self.next_correlation_id, fingerprint };
-        self.next_correlation_id = self.next_correlation_id.wrapping_add(1);
-        self.states.insert(to.id, ConnectionState::InFlight { correlation, sent_at: now });
-        effects.push_back(ReplicaEffect::Send { correlation, to, request });
-        SendOutcome { correlation: Some(correlation), wait_ms: self.request_timeout_ms }
-    }
-
-    /// Whether a request was ever sent.
-    pub(super) const fn has_sent(&self) -> bool {
-        self.next_correlation_id > 0
-    }
-
-    pub(super) fn has_timed_out(&self, node: i32, now: Monotonic) -> bool {
-        self.states.get(&node).is_some_and(|state| {
-            matches!(state, ConnectionState::InFlight { .. }) && self.remaining_ms(*state, now) == 0
-        })
-    }
-
-    pub(super) fn is_backing_off(&self, node: i32, now: Monotonic) -> bool {
-        self.states.get(&node).is_some_and(|state| {
-            matches!(state, ConnectionState::BackingOff { .. })
-                && self.remaining_ms(*state, now) > 0
-        })
-    }
-
-    /// Removes the connections that are idle again. Returns whether a request is in flight.
-    pub(super) fn has_any_in_flight(&mut self, now: Monotonic) -> bool {
-        self.remove_idle(now);
-        self.states.values().any(|state| matches!(state, ConnectionState::InFlight { .. }))
-    }
-
-    /// Removes the entries whose backoff or request timeout has expired, so that nodes that were
-    /// contacted only once do not accumulate.
-    pub(super) fn remove_idle(&mut self, now: Monotonic) {
-        let mut states = core::mem::take(&mut self.states);
-        states.retain(|_, state| self.remaining_ms(*state, now) > 0);
-        self.states = states;
-    }
-
-    /// Returns the first idle bootstrap server, searching from a random index; `None` while a
-    /// request is in flight to any node. Consumes one random number if no request is in flight.
-    pub(super) fn find_ready_bootstrap_server(
-        &mut self,
-        now: Monotonic,
-        random: &mut dyn Random,
-    ) -> Option<Node> {
-        if self.has_any_in_flight(now) {
-            return None;
-        }
-        let count = u32::try_from(self.bootstrap_servers.len()).ok().and_then(NonZeroU32::new)?;
-        let start = usize::try_from(random.below(count)).unwrap_or_default();
-        let (before, after) = self.bootstrap_servers.split_at_checked(start)?;
-        let mut ready = after.iter().chain(before);
-        ready.find(|node| !self.states.contains_key(&node.id)).cloned()
-    }
-
-    /// Milliseconds until a request may be sent to a bootstrap server.
-    pub(super) fn bootstrap_backoff_ms(&mut self, now: Monotonic) -> i64 {
-        self.remove_idle(now);
-        let mut backoff = self.retry_backoff_ms;
-        for state in self.states.values() {
-            let remaining = self.remaining_ms(*state, now);
-            match state {
-                ConnectionState::InFlight { .. } => return remaining,
-                ConnectionState::BackingOff { .. } => backoff = backoff.min(remaining),
-            }
-        }
-        if self.bootstrap_servers.iter().any(|node| !self.states.contains_key(&node.id)) {
-            0
-        } else {
-            backoff
-        }
-    }
-
-    /// Whether the request with this correlation id is still in flight.
-    fn is_response_expected(&self, correlation: Correlation) -> bool {
-        matches!(self.states.get(&correlation.node), Some(ConnectionState::InFlight { correlation: sent, .. }) if *sent == correlation)
-    }
-
-    /// Sets the connection's state after a response, unless the response is no longer expected.
-    pub(super) fn on_response(
-        &mut self,
-        correlation: Correlation,
-        connection: Connection,
-        now: Monotonic,
-    ) {
-        if !self.is_response_expected(correlation) {
-            return;
-        }
-        match connection {
-            Connection::Free => self.states.remove(&correlation.node),
-            Connection::BackOff => {
-                self.states.insert(correlation.node, ConnectionState::BackingOff { failed_at: now })
-            }
-        };
-    }
-
-    pub(super) fn reset(&mut self, node: i32) {
-        self.states.remove(&node);
-    }
-
-    /// Drops all requests in flight: their responses do not apply to the next state.
-    pub(super) fn reset_all(&mut self) {
-        self.states.clear();
-    }
-}
 
 /// Why the handling of a response ends early.
 enum EarlyExit {
@@ -278,7 +99,8 @@ impl Replica {
                 return Ok(self.handle_snapshot_response(response, context.now));
             }
             Response::UpdateVoter { error, leader_id, epoch, leader_endpoints } => {
-                self.handle_common_response(error, leader_id, epoch, leader_endpoints, context)?;
+                let endpoints = |_: &ListenerName| leader_endpoints;
+                self.handle_common_response(error, leader_id, epoch, endpoints, context)?;
                 if !matches!(error, ErrorCode::None | ErrorCode::UnsupportedVersion) {
                     return Ok(Connection::BackOff);
                 }
@@ -335,31 +157,37 @@ impl Replica {
         let partition = partition.ok_or(EarlyExit::Handled(Connection::BackOff))?;
         let PartitionAnswer { error, leader_id, epoch, .. } = partition;
         // The response has the leader's address for the listener that the request was sent to.
-        let endpoints = leader_id.map_or_else(Endpoints::empty, |leader_id| {
+        let endpoints = |listener: &ListenerName| {
             let nodes = nodes.iter().map(|node| (node.id, &*node.host, node.port));
-            Endpoints::from_response(&self.config.listener, leader_id, nodes)
-        });
+            leader_id
+                .map_or_else(Endpoints::empty, |id| Endpoints::from_response(listener, id, nodes))
+        };
         self.handle_common_response(error, leader_id, epoch, endpoints, context)?;
         Ok(partition)
     }
 
     /// Applies a response's epoch and leader. Returns an error if the rest of the response must be
     /// ignored. Kafka: `maybeHandleCommonResponse`.
+    ///
+    /// `endpoints` builds the leader's endpoints from the response. Only a transition needs them.
     fn handle_common_response(
         &mut self,
         error: ErrorCode,
         leader_id: Option<i32>,
         epoch: i32,
-        endpoints: Endpoints,
+        endpoints: impl FnOnce(&ListenerName) -> Endpoints,
         context: &mut Context<'_>,
     ) -> Result<(), EarlyExit> {
         // After a leader restarts with an empty disk, the other replicas still name it as leader.
         // It does not lead and cannot follow itself, so it treats the leader as unknown. Kafka
         // terminates on such a response until another leader is elected.
         let leader_id = leader_id.filter(|leader| Some(*leader) != self.config.quorum.local_id);
-        let endpoints = match leader_id {
-            Some(leader_id) => self.resolve_leader_endpoints(leader_id, &endpoints),
-            None => endpoints,
+        let resolve_endpoints = |replica: &Self| {
+            let endpoints = endpoints(&replica.config.listener);
+            match leader_id {
+                Some(leader_id) => replica.resolve_leader_endpoints(leader_id, &endpoints),
+                None => endpoints,
+            }
         };
         let local_epoch = self.quorum.epoch();
         // Back off here, whereas Kafka retries the request at once.
@@ -378,7 +206,7 @@ impl Replica {
                 return Err(EarlyExit::Handled(Connection::BackOff));
             }
             let transition_count = self.quorum.generation();
-            self.maybe_transition(leader_id, epoch, endpoints, context)?;
+            self.maybe_transition(leader_id, epoch, resolve_endpoints(self), context)?;
             let has_transitioned = transition_count != self.quorum.generation();
             return Err(EarlyExit::Handled(if has_transitioned {
                 Connection::Free
@@ -387,22 +215,19 @@ impl Replica {
             }));
         }
         if let Some(leader_id) = leader_id {
-            let known_leader = self.leader_id();
-            let found_endpoints = known_leader == Some(leader_id)
-                && self.role() == ReplicaRole::Unattached
-                && !endpoints.is_empty();
-            if known_leader.is_none() {
-                self.on_leader_discovered(leader_id, endpoints, context)?;
-            } else if found_endpoints {
-                // Only the leader's id was known.
-                self.become_follower(epoch, leader_id, endpoints, context)?;
+            let outcome =
+                if error.is_none() { Ok(()) } else { Err(EarlyExit::Handled(Connection::Free)) };
+            if self.leader_id().is_none() {
+                self.on_leader_discovered(leader_id, resolve_endpoints(self), context)?;
+                return outcome;
             }
-            if known_leader.is_none() || found_endpoints {
-                return if error.is_none() {
-                    Ok(())
-                } else {
-                    Err(EarlyExit::Handled(Connection::Free))
-                };
+            // Only the leader's id is known.
+            if self.leader_id() == Some(leader_id) && self.role() == ReplicaRole::Unattached {
+                let endpoints = resolve_endpoints(self);
+                if !endpoints.is_empty() {
+                    self.become_follower(epoch, leader_id, endpoints, context)?;
+                    return outcome;
+                }
             }
         }
         match error {

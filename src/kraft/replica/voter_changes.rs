@@ -1,7 +1,7 @@
 //! Voter changes: the requests that a leader accepts, and their use of the log and the network.
 
 use super::Replica;
-use super::peers::Connections;
+use super::connections::Connections;
 use super::writes::Accumulator;
 use crate::error_code::ErrorCode;
 use crate::kraft::config::ReplicaConfig;

@@ -130,7 +130,9 @@ impl Accumulator {
         let fits = self.open_batch.as_ref().is_none_or(|open_batch| {
             open_batch.bytes.saturating_add(bytes) <= self.max_batch_bytes
         });
-        let new_batch_bytes = BATCH_HEADER_SIZE.saturating_add(encoded_size(0, &records));
+        // In a new batch the offset deltas, and so the sizes, are smaller.
+        let bytes_from_start = if fits { bytes } else { encoded_size(0, &records) };
+        let new_batch_bytes = BATCH_HEADER_SIZE.saturating_add(bytes_from_start);
         if new_batch_bytes > self.max_batch_bytes && (!fits || self.open_batch.is_none()) {
             return Err(ReplicaAppendError::TooLarge {
                 bytes: new_batch_bytes,
@@ -214,7 +216,7 @@ impl Accumulator {
         self.drain_offset.is_none_or(|drain_offset| batch.last_offset < drain_offset)
     }
 
-    /// Milliseconds until [`drain`](Self::drain) is due; [`i64::MAX`] if no batch is writable and
+    /// Milliseconds until batches are due; [`i64::MAX`] if no batch is writable and
     /// the linger timer is not running.
     fn time_until_drain_ms(&self, now: Monotonic) -> i64 {
         if self.completed_batches.front().is_some_and(|batch| self.is_writable(batch)) {
@@ -223,14 +225,10 @@ impl Accumulator {
         self.linger_timer.map_or(i64::MAX, |timer| timer.remaining_ms(now))
     }
 
-    /// Removes and returns the batches that may be written now, in order.
-    fn drain(&mut self) -> Vec<LogBatch> {
-        self.complete_batch();
-        let first_unscheduled =
-            self.completed_batches.iter().position(|batch| !self.is_writable(batch));
-        self.completed_batches
-            .drain(..first_unscheduled.unwrap_or(self.completed_batches.len()))
-            .collect()
+    /// Removes and returns the next completed batch, if it may be written now.
+    fn pop_writable(&mut self) -> Option<LogBatch> {
+        self.completed_batches.front().filter(|batch| self.is_writable(batch))?;
+        self.completed_batches.pop_front()
     }
 }
 
@@ -289,10 +287,11 @@ impl Replica {
         if accumulator.time_until_drain_ms(now) > 0 {
             return Ok(accumulator.time_until_drain_ms(now));
         }
-        let batches = accumulator.drain();
-        let wait_ms = accumulator.time_until_drain_ms(now);
-        let has_appended = !batches.is_empty();
-        for batch in batches {
+        accumulator.complete_batch();
+        let old_end_offset = self.log.end_offset();
+        while let Some(batch) =
+            self.leader_state.as_mut().and_then(|it| it.accumulator.pop_writable())
+        {
             let (base_offset, end_offset) = (batch.base_offset, self.log.end_offset());
             if base_offset != end_offset || !self.record_appended_batch(&batch) {
                 return Err(Fatal::Gap { base_offset, end_offset });
@@ -308,10 +307,11 @@ impl Replica {
         if let Some(high_watermark) = new_high_watermark {
             self.commit_as_leader(high_watermark, context)?;
         }
-        if has_appended {
+        if end_offset > old_end_offset {
             self.complete_delayed_fetches(context);
         }
-        Ok(wait_ms)
+        // No batch is open, and the others wait for `schedule_append`.
+        Ok(i64::MAX)
     }
 
     /// Updates the control log and the log end offset for an appended batch. Returns whether the

@@ -1,0 +1,202 @@
+//! The limit of one request in flight to each node, and the backoff after a failure.
+
+use crate::kraft::effect::{Correlation, ReplicaEffect};
+use crate::kraft::message::{Node, Request};
+use crate::kraft::voter_changes::Connection;
+use crate::random::Random;
+use crate::time::Monotonic;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::num::NonZeroU32;
+
+/// The state of a connection that is not idle.
+#[derive(Clone, Copy, Debug)]
+enum ConnectionState {
+    /// A request waits for its response.
+    InFlight { correlation: Correlation, sent_at: Monotonic },
+    /// The last request failed.
+    BackingOff { failed_at: Monotonic },
+}
+
+/// The outcome of an attempt to send a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SendOutcome {
+    /// The request's correlation id, if it was sent.
+    pub(super) correlation: Option<Correlation>,
+    /// Milliseconds until something may be sent to this node again.
+    pub(super) wait_ms: i64,
+}
+
+/// The connections of a replica. Kafka: `RequestManager`.
+///
+/// A node that is known by two ids, as a voter and as a bootstrap server, has two connections.
+#[derive(Clone, Debug)]
+pub(super) struct Connections {
+    /// Sorted by node id. A node without an entry is idle, so a follower usually has one entry.
+    states: Vec<(i32, ConnectionState)>,
+    bootstrap_servers: Vec<Node>,
+    retry_backoff_ms: i64,
+    request_timeout_ms: i64,
+    next_correlation_id: u64,
+}
+
+impl Connections {
+    pub(super) fn new(
+        bootstrap_servers: Vec<Node>,
+        retry_backoff_ms: u32,
+        request_timeout_ms: u32,
+    ) -> Self {
+        Self {
+            states: Vec::new(),
+            bootstrap_servers,
+            retry_backoff_ms: retry_backoff_ms.into(),
+            // A request that times out at once would be retried in a busy loop.
+            request_timeout_ms: i64::from(request_timeout_ms).max(1),
+            next_correlation_id: 0,
+        }
+    }
+
+    fn position(&self, node: i32) -> Result<usize, usize> {
+        self.states.binary_search_by_key(&node, |&(node, _)| node)
+    }
+
+    fn state(&self, node: i32) -> Option<ConnectionState> {
+        self.states.get(self.position(node).ok()?).map(|&(_, state)| state)
+    }
+
+    fn set_state(&mut self, node: i32, state: ConnectionState) {
+        self.reset(node);
+        let (Ok(index) | Err(index)) = self.position(node);
+        self.states.insert(index, (node, state));
+    }
+
+    /// Milliseconds until the node is idle again.
+    fn remaining_ms(&self, state: ConnectionState, now: Monotonic) -> i64 {
+        let (since, limit) = match state {
+            ConnectionState::InFlight { sent_at, .. } => (sent_at, self.request_timeout_ms),
+            ConnectionState::BackingOff { failed_at } => (failed_at, self.retry_backoff_ms),
+        };
+        limit.saturating_sub(now.millis_since(since)).max(0)
+    }
+
+    /// Sends a request to a node, unless a request is in flight to it or the connection is backing
+    /// off. A request that has timed out is dropped, and its late response is ignored.
+    pub(super) fn send(
+        &mut self,
+        to: Node,
+        request: Request,
+        fingerprint: u64,
+        effects: &mut VecDeque<ReplicaEffect>,
+        now: Monotonic,
+    ) -> SendOutcome {
+        let wait_ms = self.state(to.id).map_or(0, |state| self.remaining_ms(state, now));
+        if wait_ms > 0 {
+            return SendOutcome { correlation: None, wait_ms };
+        }
+        let correlation = Correlation { node: to.id, id: self.next_correlation_id, fingerprint };
+        self.next_correlation_id = self.next_correlation_id.wrapping_add(1);
+        self.set_state(to.id, ConnectionState::InFlight { correlation, sent_at: now });
+        effects.push_back(ReplicaEffect::Send { correlation, to, request });
+        SendOutcome { correlation: Some(correlation), wait_ms: self.request_timeout_ms }
+    }
+
+    /// Whether a request was ever sent.
+    pub(super) const fn has_sent(&self) -> bool {
+        self.next_correlation_id > 0
+    }
+
+    pub(super) fn has_timed_out(&self, node: i32, now: Monotonic) -> bool {
+        self.state(node).is_some_and(|state| {
+            matches!(state, ConnectionState::InFlight { .. }) && self.remaining_ms(state, now) == 0
+        })
+    }
+
+    pub(super) fn is_backing_off(&self, node: i32, now: Monotonic) -> bool {
+        self.state(node).is_some_and(|state| {
+            matches!(state, ConnectionState::BackingOff { .. }) && self.remaining_ms(state, now) > 0
+        })
+    }
+
+    /// Removes the connections that are idle again. Returns whether a request is in flight.
+    pub(super) fn has_any_in_flight(&mut self, now: Monotonic) -> bool {
+        self.remove_idle(now);
+        self.states.iter().any(|(_, state)| matches!(state, ConnectionState::InFlight { .. }))
+    }
+
+    /// Removes the entries whose backoff or request timeout has expired, so that nodes that were
+    /// contacted only once do not accumulate.
+    pub(super) fn remove_idle(&mut self, now: Monotonic) {
+        let mut states = core::mem::take(&mut self.states);
+        states.retain(|(_, state)| self.remaining_ms(*state, now) > 0);
+        self.states = states;
+    }
+
+    /// Returns the first idle bootstrap server, searching from a random index; `None` while a
+    /// request is in flight to any node. Consumes one random number if no request is in flight.
+    pub(super) fn find_ready_bootstrap_server(
+        &mut self,
+        now: Monotonic,
+        random: &mut dyn Random,
+    ) -> Option<Node> {
+        if self.has_any_in_flight(now) {
+            return None;
+        }
+        let count = u32::try_from(self.bootstrap_servers.len()).ok().and_then(NonZeroU32::new)?;
+        let start = usize::try_from(random.below(count)).unwrap_or_default();
+        let (before, after) = self.bootstrap_servers.split_at_checked(start)?;
+        let mut ready = after.iter().chain(before);
+        ready.find(|node| self.state(node.id).is_none()).cloned()
+    }
+
+    /// Milliseconds until a request may be sent to a bootstrap server.
+    pub(super) fn bootstrap_backoff_ms(&mut self, now: Monotonic) -> i64 {
+        self.remove_idle(now);
+        let mut backoff = self.retry_backoff_ms;
+        for (_, state) in &self.states {
+            let remaining = self.remaining_ms(*state, now);
+            match state {
+                ConnectionState::InFlight { .. } => return remaining,
+                ConnectionState::BackingOff { .. } => backoff = backoff.min(remaining),
+            }
+        }
+        if self.bootstrap_servers.iter().any(|node| self.state(node.id).is_none()) {
+            0
+        } else {
+            backoff
+        }
+    }
+
+    /// Whether the request with this correlation id is still in flight.
+    pub(super) fn is_response_expected(&self, correlation: Correlation) -> bool {
+        matches!(self.state(correlation.node), Some(ConnectionState::InFlight { correlation: sent, .. }) if sent == correlation)
+    }
+
+    /// Sets the connection's state after a response, unless the response is no longer expected.
+    pub(super) fn on_response(
+        &mut self,
+        correlation: Correlation,
+        connection: Connection,
+        now: Monotonic,
+    ) {
+        if !self.is_response_expected(correlation) {
+            return;
+        }
+        match connection {
+            Connection::Free => self.reset(correlation.node),
+            Connection::BackOff => {
+                self.set_state(correlation.node, ConnectionState::BackingOff { failed_at: now });
+            }
+        }
+    }
+
+    pub(super) fn reset(&mut self, node: i32) {
+        if let Ok(index) = self.position(node) {
+            self.states.remove(index);
+        }
+    }
+
+    /// Drops all requests in flight: their responses do not apply to the next state.
+    pub(super) fn reset_all(&mut self) {
+        self.states.clear();
+    }
+}
