@@ -1,7 +1,7 @@
 //! Random runs of all public calls, in any order and with any arguments.
 //!
-//! The [exhaustive searches](super::model) check what a careful host achieves. These runs check the
-//! result of each call, also of a late or mistaken one.
+//! The exhaustive searches in `tests/broker_model` check what a careful host achieves. These runs
+//! check the result of each call, also of a late or mistaken one.
 
 mod checkpoints;
 mod combined;

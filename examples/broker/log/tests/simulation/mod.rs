@@ -19,6 +19,14 @@
 //! 12. An elected replica, also one outside the ISR, has each live record that Kafka's would have.
 //! 13. Invariants 6 and 7 may fail while a log needs a refetch, which ends unless there is a fault.
 //!
+//! The simulation has no coordinators, never assigns a partition to a broker again, and restarts
+//! the machine after a failed fsync. Names are lost out of order only in a run's last compaction.
+//! It loses no entry of `log-start-offset-checkpoint` or `caught-up-checkpoint` on purpose, and
+//! lets a tombstone or a marker go at any time; the tests of compaction check
+//! `delete.retention.ms`. It creates a compacted topic again once deleted keys may have returned as
+//! in Kafka: after an unclean election that loses committed records, or a copy of a log that is
+//! given up. A seed takes 0.13 s of processor time at `opt-level=1`, and twice that without.
+//!
 //! `STORAGE_SEEDS` is the number of runs. `STORAGE_SEED` replays one, and prints its trace.
 
 mod clients;
