@@ -211,6 +211,7 @@ impl Log {
         self.size_bytes += batch.bytes.len() as u64;
     }
 
+    #[cfg(test)]
     pub(crate) const fn start_offset(&self) -> i64 {
         self.start_offset
     }
