@@ -26,6 +26,8 @@
 //! | `log`, `storage` | segments, retention, compaction, recovery, and the data directory |
 //! | `coordinator` | the election, load, effects and resignation of coordinators |
 //! | `peers` | requests to other brokers and to the controller |
+//!
+//! This library is no public API. It exists so that the program is also an example of the crate.
 
 #![allow(
     clippy::std_instead_of_alloc,
@@ -86,7 +88,8 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 
-fn main() -> ExitCode {
+/// Runs the program with the arguments of this process.
+pub fn main() -> ExitCode {
     panics::abort_on_panic();
     let args = Args::load(std::env::args_os()).unwrap_or_else(|error| error.exit());
     if args.check {

@@ -40,6 +40,8 @@
 //! `__cluster_metadata` appends (`node/appends.rs`), and `Fetch` by that topic name reads the
 //! node's state machine (`node/reads.rs`). A leader writes no other data records, so in a quorum
 //! with Kafka's controllers it only takes part in elections and replication.
+//!
+//! This library is no public API. It exists so that the program is also an example of the crate.
 
 #![allow(
     clippy::std_instead_of_alloc,
@@ -81,7 +83,8 @@ use tokio::sync::mpsc;
 /// The capacity of the replica's input queue.
 const INPUT_CAPACITY: usize = 256;
 
-fn main() -> ExitCode {
+/// Runs the program with the arguments of this process.
+pub fn main() -> ExitCode {
     let args = match Args::parse() {
         Ok(args) if args.help => {
             println!("{}", args::USAGE);

@@ -54,8 +54,7 @@ def build(copy: Path, program: str) -> str:
         # The seeds save more time than the build loses.
         command += ["--config=profile.dev.package.kafka-coordination.opt-level=1"]
     else:
-        command += ["--package=kafka-coordination-broker", "--package=kafka-coordination-controller"]
-        command += [f"--bin=kafka-coordination-{program}"]
+        command += [f"--package=kafka-coordination-{program}", "--lib"]
     messages = map(json.loads, subprocess.check_output(command, cwd=copy).splitlines())
     return next(it["executable"] for it in messages if it.get("executable"))
 

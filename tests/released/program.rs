@@ -59,7 +59,7 @@ fn example(name: &str) -> PathBuf {
         let test = std::env::current_exe().unwrap();
         let profile = test.ancestors().nth(2).unwrap();
         let mut cargo = Command::new(env!("CARGO"));
-        cargo.args(["build", "--locked", "--quiet", "--all-features"]);
+        cargo.args(["build", "--locked", "--quiet", "--workspace", "--all-features"]);
         cargo.args(
             ["broker", "controller", "diskless", "exactly_once"]
                 .map(|it| format!("--example={it}")),

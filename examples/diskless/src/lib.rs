@@ -14,6 +14,8 @@
 //! | `resources.rs` | the process's descriptors and address space |
 //! | `throttle.rs` | the rate of log events |
 //! | `pattern.rs` of the test broker | regular expressions |
+//!
+//! This library is no public API. It exists so that the program is also an example of the crate.
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 
@@ -212,7 +214,8 @@ async fn run(args: Args) -> Result<Infallible, Box<dyn Error>> {
     }
 }
 
-fn main() -> ExitCode {
+/// Runs the program with the arguments of this process.
+pub fn main() -> ExitCode {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     resources::limit_malloc_arenas();
     let args = Args::parse();

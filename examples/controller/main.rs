@@ -1,0 +1,5 @@
+//! The program `controller`. Its code starts in `lib.rs`.
+
+fn main() -> std::process::ExitCode {
+    kafka_coordination_controller::main()
+}
