@@ -291,8 +291,8 @@ impl<D: Disk, R: Random> Host<D, R> {
                 self.replica.flushed(end_offset, &mut self.random, clock.monotonic());
             }
             ReplicaEffect::Truncate { end_offset } => {
-                let last_offset = self.disk.truncate_log(end_offset)?;
-                let end = last_offset.map_or(self.replica.log().start_offset(), |last| last + 1);
+                let start = self.replica.log().start_offset();
+                let end = self.disk.truncate_log(end_offset)?.map_or(start, |last| last + 1);
                 self.replica.truncated(end, &mut self.random, clock.monotonic());
             }
             ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => self.download.clear(),

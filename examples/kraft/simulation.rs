@@ -51,6 +51,12 @@ pub(crate) fn run() -> Result<()> {
     (1..=3).try_for_each(|id| quorum.start(id))?;
     quorum.show(8_000, "they recover from their disks")?;
 
+    let leader = quorum.leader().ok_or("there is no leader")?;
+    let follower = quorum.node(leader % 3 + 1)?.voter.key;
+    let change = quorum.request(leader, |id| Input::RemoveVoter(id, follower));
+    quorum.show(1_000, "a follower is removed as a voter")?;
+    assert_eq!(quorum.voter_changes.get(&change), Some(&Ok(())));
+
     let is_created = |request| quorum.outcomes.get(request) == Some(&Outcome::Created);
     assert!(requests.iter().all(is_created), "the second leader has acknowledged its writes");
     assert_eq!(quorum.outcomes.get(&lost), Some(&Outcome::Unknown));
@@ -148,7 +154,7 @@ impl Quorum {
                 self.node(id)?.host = Some(host);
                 self.send_outputs(id)
             }
-            Err(error) => self.handle_failure(id, error),
+            Err(error) => self.handle_failure(id, &*error),
         }
     }
 
@@ -200,11 +206,11 @@ impl Quorum {
         let result = host.handle(input, &self.clock);
         // What a node has sent before its crash still arrives.
         self.send_outputs(id)?;
-        result.or_else(|error| self.handle_failure(id, error))
+        result.or_else(|error| self.handle_failure(id, &*error))
     }
 
     /// A node crashes when its disk loses power. Any other error is a bug.
-    fn handle_failure(&mut self, id: i32, error: Box<dyn std::error::Error>) -> Result<()> {
+    fn handle_failure(&mut self, id: i32, error: &dyn std::error::Error) -> Result<()> {
         if self.node(id)?.disk.has_failed() {
             return self.crash(id);
         }
