@@ -123,7 +123,9 @@ impl Run {
 
     fn run(&mut self) -> Result<()> {
         for round in 0..2 {
-            NODES.into_iter().for_each(|id| self.arm_disk(id));
+            for id in NODES {
+                self.arm_disk(id);
+            }
             (0..250).try_for_each(|step| self.step(round * 250 + step))?;
             self.heal()?;
             self.check(1_000 + round)?;

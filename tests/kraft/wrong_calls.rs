@@ -229,12 +229,12 @@ fn a_start_with_a_later_epoch_in_the_log_than_in_the_election_state_gives_a_warn
 fn a_leader_that_keeps_sending_empty_chunks_of_a_snapshot_is_named() {
     let mut host = Host::follower();
     let named = mistakes(|| {
-        serve_for_seconds(&mut host, |request| match request {
-            Request::FetchSnapshot(_) => chunk(b""),
-            _ => {
-                let snapshot = Some(SNAPSHOT);
-                fetch_response(2, 5, FetchedRecords { snapshot, ..empty_fetch_response(None) })
+        serve_for_seconds(&mut host, |request| {
+            if matches!(request, Request::FetchSnapshot(_)) {
+                return chunk(b"");
             }
+            let snapshot = Some(SNAPSHOT);
+            fetch_response(2, 5, FetchedRecords { snapshot, ..empty_fetch_response(None) })
         });
     });
     assert_eq!(named, ["ReplicaEffect::Reply"]);
@@ -344,7 +344,7 @@ fn a_late_timer_is_named_only_after_five_seconds() {
     host.advance(2_500);
     let mut request_after = |ms| {
         host.now = host.now.saturating_add(ms);
-        mistakes(|| drop(host.begin_quorum_epoch(2, 5)))
+        mistakes(|| assert_eq!(host.begin_quorum_epoch(2, 5).error, ErrorCode::None))
     };
     assert_eq!((request_after(2_500), request_after(2_500)), (vec![], vec![]));
     assert_eq!(request_after(2_500), ["Replica::handle_timeout"]);
