@@ -2,9 +2,10 @@
 
 use crate::broker::{Broker, Inbox};
 use crate::memory::{Frame, Pool};
-use crate::read_ahead::ReadAhead;
+use crate::read_ahead::{ReadAhead, head_of_rest};
 use bytes::Bytes;
 use futures_util::TryFutureExt;
+use futures_util::future::OptionFuture;
 use kafka_coordination::wire::kafka_protocol::messages::ApiKey;
 use kafka_coordination::wire::standalone::{CallError, ConnectionId};
 use std::collections::VecDeque;
@@ -111,7 +112,7 @@ impl Connection<'_> {
                 waited = unanswered.wait_for(|it| self.has_room(it, head)).map_ok(drop) => waited?,
                 () = ahead.until_abandoned(head, &mut stream, &self.broker.memory.read_ahead) => break,
             }
-            let frame = self.read_frame(&mut ahead.before(&mut stream), head).await?;
+            let frame = self.read_frame(&mut ahead, &mut stream, head).await?;
             self.unanswered.send_modify(|it| it.push_back(head));
             match self.broker.receive(self.id, frame).await {
                 Err(CallError::ConnectionClosed) => break,
@@ -145,7 +146,8 @@ impl Connection<'_> {
 
     async fn read_frame(
         &self,
-        reader: &mut (impl AsyncBufRead + Unpin),
+        ahead: &mut ReadAhead,
+        mut stream: impl AsyncBufRead + Unpin,
         head: Head,
     ) -> Result<Bytes> {
         let pool = self.pool(head);
@@ -155,9 +157,10 @@ impl Connection<'_> {
         let mut stalled = Duration::ZERO;
         while frame.missing() > 0 {
             let start = Instant::now();
+            let mut reader = ahead.before(&mut stream);
             let arrived = tokio::select! {
                 biased;
-                arrived = reader.fill_buf() => arrived?,
+                arrived = reader.fill_buf() => arrived?.len(),
                 () = sleep(FRAME_TIMEOUT.saturating_sub(stalled)) => {
                     return self.refuse("a request has stalled");
                 }
@@ -165,16 +168,26 @@ impl Connection<'_> {
                     return self.refuse(HOARDING);
                 }
             };
-            let (bytes, _) = arrived.split_at(arrived.len().min(frame.missing()));
-            let count = bytes.len();
+            drop(reader);
+            let count = arrived.min(frame.missing());
             let credit = CREDIT_PER_BYTE.saturating_mul(count.try_into()?);
             stalled = (stalled + start.elapsed()).saturating_sub(credit);
             if count == 0 {
                 return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
             } else if is_shared {
-                pool.grow(&mut frame, count).await?;
+                let rest = head_of_rest(head, frame.as_ref());
+                let memory = &self.broker.memory.read_ahead;
+                tokio::select! {
+                    biased;
+                    grown = pool.grow(&mut frame, count) => grown?,
+                    // During an outage the memory stays full, and the client retries on a new connection.
+                    Some(()) = OptionFuture::from(rest.map(|it| ahead.until_abandoned(it, &mut stream, memory))) => {
+                        return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
+                    }
+                }
             }
-            frame.extend(bytes);
+            let mut reader = ahead.before(&mut stream);
+            frame.extend(reader.fill_buf().await?.get(..count).ok_or("the bytes are gone")?);
             reader.consume(count);
         }
         Ok(frame.freeze())

@@ -81,6 +81,18 @@ impl ReadAhead {
     }
 }
 
+/// The head for [`ReadAhead::until_abandoned`] within a frame, of which `received` are the first bytes. `None` if
+/// the frame may have `acks=0`.
+pub(crate) fn head_of_rest(head: Head, received: &[u8]) -> Option<Head> {
+    let body = received.get(size_of::<i16>()..).unwrap_or_default();
+    if body.is_empty() {
+        return Some(head);
+    }
+    // The rest has no `acks`, so it counts as another request.
+    let rest = Head { length: head.length - body.len(), api_key: -1 };
+    (!head.is_produce() || !may_lack_acks(body)).then_some(rest)
+}
+
 /// Takes a `Produce` from its version on. One in an unusual form counts too, since keeping it loses nothing.
 fn may_lack_acks(body: &[u8]) -> bool {
     let Some((&[v0, v1, .., c0, c1], rest)) = body.split_first_chunk::<8>() else { return true };

@@ -8,6 +8,7 @@ use super::objects::number;
 use super::producer::Producer;
 use super::takeovers::with_records;
 use super::world::run;
+use crate::memory::RequestBytes;
 use kafka_coordination::wire::kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_coordination::wire::kafka_protocol::messages::{
     AddPartitionsToTxnRequest, ProduceRequest,
@@ -80,6 +81,52 @@ fn an_outage_drops_the_requests_of_a_client_that_has_left_a_full_pipeline() {
                 let found = client.read_all(0).await;
                 assert_eq!(found.len(), stored, "{version} {stays} {last_acks}");
                 assert!(found.into_iter().map(|(_, value)| value).eq(values.take(stored)));
+            });
+        }
+    }
+}
+
+#[test]
+fn an_outage_drops_the_requests_of_a_client_that_has_left_while_it_waits_for_memory() {
+    let request = |value: &str, acks| {
+        encode_request(BY_NAME, &produce_request(((-1, -1), -1), None, [0], value).with_acks(acks))
+    };
+    // The wait begins before the first frame, or within it.
+    for early_bytes in [0, 500] {
+        for (stays, acks, stored) in [(false, 1, 0), (false, 0, 1), (true, 1, 1)] {
+            run(0, async |world| {
+                world
+                    .request_bytes
+                    .set(RequestBytes { produce: 64 << 10, ..RequestBytes::of(1 << 30) });
+                let mut client = with_records(&world, 0).await;
+                let (mut busy, mut stream) = (world.connect().await, world.connect().await);
+                world.store.behaviour().put_latency = Duration::from_secs(1_000);
+                busy.write_all(&request("first", 1)).await.unwrap();
+                sleep(Duration::from_secs(6)).await;
+
+                let value = "w".repeat(1_000);
+                let waiting = request(&value, acks);
+                stream.write_all(&waiting[..early_bytes]).await.unwrap();
+                sleep(Duration::from_secs(1)).await;
+                for _ in 0..3 {
+                    busy.write_all(&request(&"b".repeat(30_000), 1)).await.unwrap();
+                }
+                sleep(Duration::from_secs(1)).await;
+                stream.write_all(&waiting[early_bytes..]).await.unwrap();
+                if !stays {
+                    stream.shutdown().await.unwrap();
+                }
+                sleep(Duration::from_secs(6)).await;
+                world.store.behaviour().put_latency = Duration::ZERO;
+                sleep(Duration::from_secs(60)).await;
+
+                let found = client.read_all(0).await;
+                let copies = found.iter().filter(|(_, it)| *it == value).count();
+                assert_eq!(
+                    (copies, found.len()),
+                    (stored, 4 + stored),
+                    "{early_bytes} {stays} {acks}"
+                );
             });
         }
     }
