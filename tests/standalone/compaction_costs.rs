@@ -267,19 +267,38 @@ fn the_broker_warns_each_ten_minutes_for_as_long_as_compaction_is_that_far_behin
     }
 }
 
-#[test]
-fn the_broker_warns_if_short_rounds_each_leave_more_batches_behind() {
+/// A partition that needs about twenty rounds, one each minute.
+fn with_short_rounds() -> Host {
     let mut config = compacting_config();
     config.retention_check_interval_ms = MINUTE_MS;
     // A round maps about 20 keys.
     config.queued_bytes_max = 1;
     let mut host = Host::new(config);
     host.add_topic("orders", 1, &EAGER);
-    let records: Vec<_> = (0..400).map(|key| format!("{key}=1")).collect();
+    let records: Vec<_> = (0..400).map(|key| format!("{key}=value")).collect();
     let records: Vec<_> = records.iter().map(String::as_str).collect();
     host.produce("orders", 0, keyed(BatchHeader::new(host.clock.timestamp()), &records)).unwrap();
     host.produce("orders", 0, batch(&["last"])).unwrap();
+    host
+}
+
+#[test]
+fn the_broker_warns_if_short_rounds_each_leave_more_batches_behind() {
+    let mut host = with_short_rounds();
     assert_eq!(warnings_of_backlog(|| host.advance(11 * MINUTE_MS)), 1);
+}
+
+/// An operator would delete the records up to the offset that a warning names.
+#[test]
+fn the_warning_names_a_failed_batch_only_until_it_can_be_read() {
+    let mut host = with_short_rounds();
+    let (name, intact) = damage_value(&mut host.store, "value");
+    host.advance(5 * MINUTE_MS);
+    host.store.insert(name, intact);
+    let events = events(|| host.advance(17 * MINUTE_MS));
+    let warnings = events.iter().filter(|it| it.starts_with("WARN compaction is behind"));
+    let names_batch: Vec<_> = warnings.map(|it| it.contains("failed_offset")).collect();
+    assert_eq!(names_batch, [true, false]);
 }
 
 /// A compacted partition of many groups, whose last batch is damaged. Also returns that write as it was.

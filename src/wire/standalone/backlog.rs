@@ -63,15 +63,15 @@ impl Backlog {
         self.due.remove(&partition);
     }
 
-    /// Keeps a partition from failing at this offset again at each check.
+    /// Keeps a partition from failing again at each check. `offset` is that of the batch at fault, if any.
     pub(super) fn set_aside(
         &mut self,
         partition: TopicIdPartition,
-        offset: i64,
+        offset: Option<i64>,
         retry_time: Monotonic,
     ) {
         if let Some(due) = self.due.get_mut(&partition) {
-            due.round.failed_offset = Some(offset);
+            due.round.failed_offset = offset;
             due.retry_time = retry_time;
         }
     }

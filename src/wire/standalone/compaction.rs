@@ -40,18 +40,18 @@ const MIN_MAP_BYTES: usize = 1 << 10;
 /// The row at which a round has ended early.
 #[derive(Debug)]
 struct Failure {
-    /// The row's last offset, so the row is deleted once the log starts above it.
-    offset: i64,
+    /// The row's last offset, so the row is deleted once the log starts above it. `None` if no row is at fault.
+    offset: Option<i64>,
     /// Why the cleaner has refused the batch, if it could be read.
     damage: Option<Damage>,
 }
 
 impl Failure {
     const fn unreadable(row: &StoredBatch) -> Self {
-        Self { offset: row.end_offset() - 1, damage: None }
+        Self { offset: Some(row.end_offset() - 1), damage: None }
     }
 
-    fn refused(offset: i64) -> impl FnOnce(Damage) -> Self {
+    fn refused(offset: Option<i64>) -> impl FnOnce(Damage) -> Self {
         move |damage| Self { offset, damage: Some(damage) }
     }
 }
@@ -273,11 +273,12 @@ impl Broker {
                     let read = reads.bytes(&row, |it| self.limits.unreadable(it, self.now));
                     read.and_then(Result::ok).ok_or_else(|| Failure::unreadable(&row))?;
                     round.failed_offset = None;
+                    // An operator would delete the intact batch if a later warning still named it.
+                    self.copier.backlog.set_aside(round.partition, None, self.now);
                 }
             }
         } else if round.offsets.is_empty() {
-            let offset = round.start_offset;
-            let (group, round) = round.finish_offsets().map_err(Failure::refused(offset))?;
+            let (group, round) = round.finish_offsets().map_err(Failure::refused(None))?;
             let is_added = self.add_cleaned(group);
             return Ok(round.filter(|_| is_added));
         } else if let Some(reads) = reads {
@@ -309,7 +310,7 @@ impl Broker {
             };
             let bytes = read.map_err(|_| Failure::unreadable(&row))?;
             let added = self.codec.with_stream_codec(|codec| round.add(row, bytes, codec));
-            added.map_err(Failure::refused(row.end_offset() - 1))?;
+            added.map_err(Failure::refused(Some(row.end_offset() - 1)))?;
         }
         Ok(())
     }

@@ -204,7 +204,7 @@
 //! or 1 MiB are enough too. A round respects `min.compaction.lag.ms` and `delete.retention.ms`.
 //!
 //! Before the rounds, the broker *gathers* the new batches of up to 64 KiB from all compacted partitions, so
-//! it writes them once more. These batches, and then the keys of a round, take up to about
+//! it writes them once more, and possibly again after a start. These batches, and then the keys of a round, take up to about
 //! [`queued_bytes_max`](BrokerConfig::queued_bytes_max) of memory. The broker warns every ten minutes while
 //! batches have been due for that long.
 //!
