@@ -1,7 +1,7 @@
 //! A broker without a disk: all its state is in an object store. It is the example to copy for a
 //! host that awaits its storage. `docs/diskless.md` has its commands, its objects and its limits.
 //!
-//! All of Kafka is in [`kafka_coordination::wire::standalone::Broker`]. This program moves its bytes.
+//! The protocol is in [`kafka_coordination::wire::standalone::Broker`]. This program moves its bytes.
 //!
 //! | file | job |
 //! | --- | --- |

@@ -100,7 +100,8 @@ impl Fault {
     }
 
     /// Chooses only the requests that meet this condition, and any earlier ones. The condition runs
-    /// under the broker's lock, so it must not call the broker.
+    /// under the broker's lock, so it must not call the broker. It also runs for a `Fetch` that was
+    /// already waiting when the fault was injected, though the fault only takes the next one.
     ///
     /// From version 13 on, `Produce` and `Fetch` have the id of a topic and an empty name. A condition on the
     /// name never matches these, and librdkafka sends such fetches. To choose the requests for one topic, give

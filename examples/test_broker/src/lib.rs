@@ -118,7 +118,8 @@ impl TestBroker {
     /// - A group has no initial rebalance delay. With `group.protocol=consumer`, members send a
     ///   heartbeat every 100 ms, and the broker assigns partitions at once.
     /// - Retention is applied every 100 ms, and topics are compacted if their policy asks for it. With the
-    ///   default configs of a topic, that removes no record in the first minute.
+    ///   default configs of a topic, that removes no record until the first one is a minute old, also by a step of
+    ///   the clock.
     /// - Any replication factor is accepted, and idle connections stay open.
     /// - Regular expressions are served, and each fetch reads all partitions of its session.
     ///
