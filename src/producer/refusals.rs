@@ -67,7 +67,12 @@ impl BatchSequence {
     /// epoch, so only the first batch of that epoch has none before it.
     #[cfg(any(feature = "wire", test))]
     pub(crate) fn follows(self, previous: Self) -> bool {
-        previous.precedes(self) || (self.epoch > previous.epoch && self.sequence > 0)
+        previous.precedes(self) || (self.has_later_epoch(previous) && self.sequence > 0)
+    }
+
+    #[cfg(any(feature = "wire", test))]
+    pub(crate) const fn has_later_epoch(self, other: Self) -> bool {
+        self.epoch > other.epoch
     }
 
     /// Whether a log that has `stored` has this batch too, or will never take it.

@@ -360,9 +360,11 @@ fn a_batch_that_began_behind_an_invalid_one_is_sent_again() {
     assert_eq!(host.errors(7), [ErrorCode::CorruptMessage, ErrorCode::NotEnoughReplicas]);
 }
 
+/// The log cannot tell a batch that has failed from one that is still to come, which a new epoch would
+/// fence.
 #[test]
-fn a_batch_follows_its_predecessor_across_the_last_sequence_but_not_into_a_new_epoch() {
-    for (epoch, error) in [(0, ErrorCode::NotEnoughReplicas), (1, ErrorCode::None)] {
+fn a_batch_follows_its_predecessor_across_the_last_sequence_and_into_a_new_epoch() {
+    for epoch in [0, 1] {
         let mut host = Host::new();
         host.receive(7, record(7, i32::MAX, false));
         host.receive(7, batch(ProducerKey::new(7, epoch), 0, false, 0));
@@ -370,7 +372,7 @@ fn a_batch_follows_its_predecessor_across_the_last_sequence_but_not_into_a_new_e
         host.complete(vec![(first, ErrorCode::NotLeaderOrFollower.into())]);
         host.begin_write(usize::MAX);
         host.end_write(Outcome::Stored);
-        assert_eq!(host.errors(7), [ErrorCode::NotLeaderOrFollower, error]);
+        assert_eq!(host.errors(7), [ErrorCode::NotLeaderOrFollower, ErrorCode::NotEnoughReplicas]);
     }
 }
 

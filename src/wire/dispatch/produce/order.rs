@@ -31,7 +31,8 @@ const MAX_FAILURES: usize = 1024;
 ///
 /// Clients retry from their oldest batch. The next batch therefore passes if it has the same epoch and no
 /// higher sequence, and then also ends the earlier refusals that its log remembers. The first batch of a
-/// new epoch passes too. Any other batch is held back, and is remembered in place of the failed one:
+/// new epoch passes too, once the failed one's request has ended. Any other batch is held back, and is
+/// remembered in place of the failed one:
 ///
 /// | the failed batch had | the next batch gets |
 /// | --- | --- |
@@ -171,6 +172,10 @@ impl ProduceOrder {
         match unended.as_ref().or_else(|| self.failures.get(&key)) {
             Some(previous) if sequence.goes_back_from(previous.batch) => {
                 Some(EarlierBatches::Finished)
+            }
+            // If the new epoch reached the log first, it would fence a batch that is yet to be stored.
+            Some(previous) if unended.is_some() && sequence.has_later_epoch(previous.batch) => {
+                Some(EarlierBatches::Awaited(previous.batch, RETRY))
             }
             Some(previous) if sequence.follows(previous.batch) => Some(if previous.is_retried() {
                 EarlierBatches::Awaited(previous.batch, previous.code)
