@@ -332,9 +332,9 @@ impl PartitionLog {
     /// `read` is called with the offsets that the consumer may read, unless there are none. It
     /// returns stored batches within the host's byte limits, starting with the batch that contains
     /// the first offset, or with the next batch after a gap. Batches outside the range and a partial
-    /// last batch are cut off, without a copy. An empty batch of data is left out unless it is the
-    /// last, which copies the others. Missing batches count as compacted, with a warning
-    /// if no compaction was [reported](Self::retain_aborted). After
+    /// last batch are cut off, without a copy. A log that is not open in a `Replication` leaves out an
+    /// empty batch of data unless it is the last, which copies the others. Missing batches count as
+    /// compacted, with a warning if no compaction was [reported](Self::retain_aborted). After
     /// [`WriteQueue::open`](super::WriteQueue::open) they are a fault.
     ///
     /// O(batches), O(log n) in the aborted transactions, plus O(1) for each aborted transaction that
@@ -354,11 +354,16 @@ impl PartitionLog {
     ) -> Result<Fetched<Bytes>, ErrorCode> {
         let offsets = self.readable_offsets(offset, isolation)?;
         let buffer = (!offsets.is_empty()).then(|| read(offsets.clone()));
+        #[cfg(feature = "cluster")]
+        let keeps_empty_batches = self.replica.is_some();
+        #[cfg(not(feature = "cluster"))]
+        let keeps_empty_batches = false;
         let limits = ReadLimits {
             offsets,
             max_bytes: usize::MAX,
             min_one_batch: true,
             is_for_follower: false,
+            keeps_empty_batches,
             is_by_size: false,
         };
         let mut records = Bytes::new();

@@ -21,8 +21,11 @@ pub(crate) struct ReadLimits {
     pub(crate) max_bytes: usize,
     /// Whether the first batch may exceed `max_bytes` (KIP-74).
     pub(crate) min_one_batch: bool,
-    /// A follower gets each batch, and no more offsets than fit into a segment.
+    /// A follower gets no more offsets than fit into a segment.
     pub(crate) is_for_follower: bool,
+    /// Whether the reader may be a replica, which rebuilds its producers from the empty batches too.
+    /// A `Refetch` reads as a consumer.
+    pub(crate) keeps_empty_batches: bool,
     /// Whether the host reads by sizes, and so has to report each compaction.
     pub(crate) is_by_size: bool,
 }
@@ -63,8 +66,9 @@ impl ReadLimits {
     /// the error, which is `CORRUPT_MESSAGE`. So are those before missing or foreign batches, whose
     /// error is `KAFKA_STORAGE_ERROR`. After an error, discard what was kept.
     ///
-    /// Deviation: a consumer gets an empty batch of data only as the last one, where it moves the
-    /// consumer's position. Compaction keeps more of them than in Kafka, and kafka-go panics at two.
+    /// Deviation: without `keeps_empty_batches`, an empty batch of data is kept only as the last one,
+    /// where it moves the consumer's position. Compaction keeps more of them than in Kafka, and
+    /// kafka-go panics at two.
     pub(crate) fn select(
         &self,
         log: &PartitionLog,
@@ -197,7 +201,7 @@ impl Scan<'_> {
             if let Err(stop) = self.add(&batch, bytes) {
                 break Some(stop);
             }
-            if is_empty_data(&batch, bytes) && !self.limits.is_for_follower {
+            if is_empty_data(&batch, bytes) && !self.limits.keeps_empty_batches {
                 self.last_empty = Some(buffer.slice(kept.end..end));
                 if !kept.is_empty() {
                     keep(buffer.slice(kept));

@@ -48,8 +48,8 @@ fn a_consumer_gets_an_empty_batch_of_data_only_as_the_last_of_a_response() {
                 (1, 1, &[3]),
                 (8, 1, &[9]),
             ] {
-                let request = request(18, &[from(ORDERS, 0, offset)]).with_max_bytes(max_bytes);
-                let mut fetch = host.begin(18, request);
+                let request = request(12, &[from(ORDERS, 0, offset)]).with_max_bytes(max_bytes);
+                let mut fetch = host.begin(12, request);
                 host.pass_with(&mut fetch, |_, _| buffers.clone());
                 assert_eq!(offsets(&host.finish(fetch)), [expected], "{offset} {max_bytes}");
             }
@@ -58,7 +58,7 @@ fn a_consumer_gets_an_empty_batch_of_data_only_as_the_last_of_a_response() {
 }
 
 #[test]
-fn a_follower_gets_each_empty_batch() {
+fn a_replica_gets_each_empty_batch() {
     let mut host = Host::cluster();
     for batch in batches() {
         host.append(LED, 0, batch);
@@ -67,14 +67,22 @@ fn a_follower_gets_each_empty_batch() {
         let request = of_follower(version, request(version, &[from(LED, 0, 0)]));
         assert_eq!(offsets(&host.serve(version, request)), [(0..10).collect::<Vec<_>>()]);
     }
+    // It refetches its log as a consumer.
+    let mut host = filled(Host::cluster());
+    for version in 13..=*VERSIONS.end() {
+        let request = request(version, &[from(ORDERS, 0, 0)]);
+        assert_eq!(offsets(&host.serve(version, request)), [(0..10).collect::<Vec<_>>()]);
+    }
 }
 
 #[test]
-fn a_host_without_dispatch_leaves_out_the_same_batches() {
-    for mut host in hosts().map(filled) {
+fn a_host_without_dispatch_leaves_out_the_same_batches_unless_it_has_replicas() {
+    let expected = [vec![0, 3, 6, 7, 9], (0..10).collect()];
+    for (mut host, expected) in hosts().map(filled).into_iter().zip(expected) {
         let all = batches();
         let log = &host.log(ORDERS, 0).state;
         let fetched = log.fetch_batches(0, IsolationLevel::ReadCommitted, |_| all.concat().into());
-        assert_eq!(fetched.unwrap().records, [0, 3, 6, 7, 9].map(|it| &all[it][..]).concat());
+        let expected: Vec<&[u8]> = expected.into_iter().map(|it| &all[it][..]).collect();
+        assert_eq!(fetched.unwrap().records, expected.concat());
     }
 }

@@ -21,6 +21,8 @@ use crate::wire::dispatch::call::{LogEpoch, check_leader_epoch};
 
 /// The first version whose clients know `KAFKA_STORAGE_ERROR`.
 const STORAGE_ERROR_VERSION: i16 = 6;
+/// The first version that a `Refetch` can send, since it names its topic by id.
+const REFETCH_VERSION: i16 = 13;
 /// The first version whose errors include the current leader (KIP-951).
 const CURRENT_LEADER_VERSION: i16 = 16;
 
@@ -267,7 +269,7 @@ impl FetchExchange {
     /// | the buffers have | result |
     /// | --- | --- |
     /// | batches before or beyond the [offsets](BatchRead::offsets), or more bytes than fit | These are left out, and no further buffer is taken. |
-    /// | empty batches of data, which compaction has left | A consumer gets one only as the last batch of its response. |
+    /// | empty batches of data, which compaction has left | Up to version 12, a consumer gets one only as the last batch of its response. |
     /// | fewer batches than there are, as at the end of a segment | The fetch is ready, and the client asks for the rest. |
     /// | a damaged header or a partial batch | The batches before it are returned. If there are none, or if batches are out of order, the partition gets `CORRUPT_MESSAGE` and an error is logged. A partial first batch is no error without [`min_one_batch`](BatchRead::min_one_batch). |
     /// | no batch for the first offset, or in a read by size a batch that skips offsets | The batches before the gap are returned. If there are none, and the log is [known to have no gap](Self::available) there, the partition gets `KAFKA_STORAGE_ERROR` and an error is logged. |
@@ -469,6 +471,7 @@ impl FetchExchange {
             max_bytes: if is_from_follower { max_bytes.min(segment_bytes) } else { max_bytes },
             min_one_batch: self.record_bytes == 0,
             is_for_follower: is_from_follower,
+            keeps_empty_batches: is_from_follower || self.request.api_version >= REFETCH_VERSION,
             is_by_size: false,
         }
     }

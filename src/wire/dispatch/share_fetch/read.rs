@@ -119,6 +119,7 @@ impl ShareRead {
             max_bytes: partition_max_bytes.saturating_sub(read.size()),
             min_one_batch: self.record_bytes == 0,
             is_for_follower: false,
+            keeps_empty_batches: false,
             is_by_size: false,
         };
         if limits.offsets.is_empty() || !wants_more {
