@@ -376,6 +376,18 @@ fn a_batch_follows_its_predecessor_across_the_last_sequence_and_into_a_new_epoch
     }
 }
 
+/// Java's client sends a new batch before it retries the renumbered ones.
+#[test]
+fn a_retry_in_a_new_epoch_does_not_fence_a_batch_that_it_overtakes() {
+    let mut host = Host::new();
+    for (epoch, sequence) in [(0, 0), (1, 1), (1, 0)] {
+        host.receive(7, batch(ProducerKey::new(7, epoch), sequence, false, 0));
+    }
+    host.waiting.reverse();
+    let retry = ErrorCode::NotEnoughReplicas;
+    assert_eq!(host.write_all(7, Outcome::Stored), [ErrorCode::None, retry, retry]);
+}
+
 #[test]
 fn a_batch_that_has_overtaken_a_retry_holds_back_the_next_when_both_have_ended() {
     use ErrorCode::KafkaStorageError;

@@ -169,19 +169,20 @@ impl ProduceOrder {
         const RETRY: ErrorCode = ErrorCode::NotEnoughReplicas;
         let Batch { key, sequence, .. } = *batch;
         let unended = self.unended(key..=key).last().and_then(|it| Refusal::new(it, RETRY, now));
-        match unended.as_ref().or_else(|| self.failures.get(&key)) {
-            Some(previous) if sequence.goes_back_from(previous.batch) => {
+        let fenced = self.unended(key..=key).filter(|it| sequence.has_later_epoch(*it)).last();
+        match (unended.as_ref().or_else(|| self.failures.get(&key)), fenced) {
+            (Some(previous), _) if sequence.follows(previous.batch) => {
+                Some(if previous.is_retried() {
+                    EarlierBatches::Awaited(previous.batch, previous.code)
+                } else {
+                    EarlierBatches::Uncertain(RETRY)
+                })
+            }
+            // A new epoch that reaches the log first would fail this batch for good.
+            (_, Some(fenced)) => Some(EarlierBatches::Awaited(fenced, RETRY)),
+            (Some(previous), _) if sequence.goes_back_from(previous.batch) => {
                 Some(EarlierBatches::Finished)
             }
-            // If the new epoch reached the log first, it would fence a batch that is yet to be stored.
-            Some(previous) if unended.is_some() && sequence.has_later_epoch(previous.batch) => {
-                Some(EarlierBatches::Awaited(previous.batch, RETRY))
-            }
-            Some(previous) if sequence.follows(previous.batch) => Some(if previous.is_retried() {
-                EarlierBatches::Awaited(previous.batch, previous.code)
-            } else {
-                EarlierBatches::Uncertain(RETRY)
-            }),
             _ => self
                 .follows_unknown_id(batch, now)
                 .then_some(EarlierBatches::Uncertain(ErrorCode::UnknownTopicId)),
