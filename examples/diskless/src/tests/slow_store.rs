@@ -97,7 +97,7 @@ fn an_outage_drops_the_requests_of_a_client_that_has_left_while_it_waits_for_mem
             run(0, async |world| {
                 world
                     .request_bytes
-                    .set(RequestBytes { produce: 64 << 10, ..RequestBytes::of(1 << 30) });
+                    .set(RequestBytes { produce: 1 << 20, ..RequestBytes::of(1 << 30) });
                 let mut client = with_records(&world, 0).await;
                 let (mut busy, mut stream) = (world.connect().await, world.connect().await);
                 world.store.behaviour().put_latency = Duration::from_secs(1_000);
@@ -108,8 +108,9 @@ fn an_outage_drops_the_requests_of_a_client_that_has_left_while_it_waits_for_mem
                 let waiting = request(&value, acks);
                 stream.write_all(&waiting[..early_bytes]).await.unwrap();
                 sleep(Duration::from_secs(1)).await;
-                for _ in 0..3 {
-                    busy.write_all(&request(&"b".repeat(30_000), 1)).await.unwrap();
+                // The last waits for memory too, and leaves room to read ahead.
+                for bytes in [500_000, 500_000, 100_000] {
+                    busy.write_all(&request(&"b".repeat(bytes), 1)).await.unwrap();
                 }
                 sleep(Duration::from_secs(1)).await;
                 stream.write_all(&waiting[early_bytes..]).await.unwrap();
