@@ -362,7 +362,7 @@ impl PartitionLog {
             offsets,
             max_bytes: usize::MAX,
             min_one_batch: true,
-            is_for_follower: false,
+            max_offsets: i64::MAX,
             keeps_empty_batches,
             is_by_size: false,
         };

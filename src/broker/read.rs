@@ -10,9 +10,6 @@ use crate::events::{error, warn};
 use crate::log::BatchSummary;
 use crate::topic::TopicPartition;
 
-/// The number of offsets that a segment of Kafka's can hold: its indexes have 31 bits for each.
-const SEGMENT_OFFSETS: i64 = 1 << 31;
-
 /// What one partition of a fetch response may contain.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadLimits {
@@ -21,8 +18,8 @@ pub(crate) struct ReadLimits {
     pub(crate) max_bytes: usize,
     /// Whether the first batch may exceed `max_bytes` (KIP-74).
     pub(crate) min_one_batch: bool,
-    /// A follower gets no more offsets than fit into a segment.
-    pub(crate) is_for_follower: bool,
+    /// The maximum distance from the first batch's base offset to the end of the last batch.
+    pub(crate) max_offsets: i64,
     /// Whether the reader may be a replica, which rebuilds its producers from the empty batches too.
     /// A `Refetch` reads as a consumer.
     pub(crate) keeps_empty_batches: bool,
@@ -234,8 +231,8 @@ impl Scan<'_> {
         if !self.is_at_start() && base_offset < self.selection.end_offset {
             return Err(Stop::OutOfOrder);
         }
-        if self.is_at_start() && limits.is_for_follower {
-            self.max_end_offset = base_offset.saturating_add(SEGMENT_OFFSETS);
+        if self.is_at_start() {
+            self.max_end_offset = base_offset.saturating_add(limits.max_offsets);
         }
         // A message of the formats 0 and 1 tells neither its first offset nor its leader epoch.
         if batch.base_offset.is_some() {

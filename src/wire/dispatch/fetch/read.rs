@@ -19,6 +19,8 @@ use crate::time::Monotonic;
 use crate::topic::{TopicId, TopicName, TopicPartition};
 use crate::wire::dispatch::call::{LogEpoch, check_leader_epoch};
 
+/// The number of offsets that a segment of Kafka's can hold: its indexes have 31 bits for each.
+const SEGMENT_OFFSETS: i64 = 1 << 31;
 /// The first version whose clients know `KAFKA_STORAGE_ERROR`.
 const STORAGE_ERROR_VERSION: i16 = 6;
 /// The first version that a `Refetch` can send, since it names its topic by id.
@@ -470,7 +472,7 @@ impl FetchExchange {
             offsets: offsets.clone(),
             max_bytes: if is_from_follower { max_bytes.min(segment_bytes) } else { max_bytes },
             min_one_batch: self.record_bytes == 0,
-            is_for_follower: is_from_follower,
+            max_offsets: if is_from_follower { SEGMENT_OFFSETS } else { i64::MAX },
             keeps_empty_batches: is_from_follower || self.request.api_version >= REFETCH_VERSION,
             is_by_size: false,
         }

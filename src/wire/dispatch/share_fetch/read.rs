@@ -118,7 +118,7 @@ impl ShareRead {
             offsets: end_offset(read)..log_end,
             max_bytes: partition_max_bytes.saturating_sub(read.size()),
             min_one_batch: self.record_bytes == 0,
-            is_for_follower: false,
+            max_offsets: i64::MAX,
             keeps_empty_batches: false,
             is_by_size: false,
         };
