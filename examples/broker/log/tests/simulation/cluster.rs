@@ -293,6 +293,12 @@ impl World {
                 replicas[node].unrepaired = replicas[1 - node].current.history.until(end);
             } else if data.diverging_epoch.epoch != -1 {
                 self.topics[index].as_mut().unwrap().replicas[node].unrepaired = History::default();
+            } else if data.error_code == 0 {
+                // Kafka's may be ahead of ours, and then truncates what the leader has lost since.
+                let replicas = &mut self.topics[index].as_mut().unwrap().replicas;
+                let common =
+                    replicas[node].unrepaired.common_len(&replicas[1 - node].current.history);
+                replicas[node].unrepaired.0.truncate(common);
             }
         }
     }
