@@ -118,8 +118,9 @@ impl ProduceOrder {
     /// [Begin](Self::begin) and [end](Self::end) the requests in the order of their arrival. A batch
     /// of an idempotent producer is stored only after the one that has begun before it, whatever
     /// becomes of that one and of the log. If it reaches the log first, it gets
-    /// `NOT_ENOUGH_REPLICAS`, and the client sends it again. Nothing here orders the batches of other
-    /// producers, so pass all to their log in the order of their requests.
+    /// `NOT_ENOUGH_REPLICAS`, and the client sends it again. Behind the retry of a stored batch it may get
+    /// `OUT_OF_ORDER_SEQUENCE_NUMBER` instead. Nothing here orders the batches of other producers, so
+    /// pass all to their log in the order of their requests.
     ///
     /// A batch can also reach the log first while the one before it waits for its
     /// [verification](crate::wire::dispatch::Call::Admission). To save that retry, hold a connection's
