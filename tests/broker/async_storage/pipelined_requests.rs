@@ -389,6 +389,19 @@ fn a_retry_in_a_new_epoch_does_not_fence_a_batch_that_it_overtakes() {
 }
 
 #[test]
+fn a_batch_awaits_its_predecessor_also_behind_the_retry_of_a_stored_one() {
+    let mut host = Host::new();
+    host.receive(7, record(7, 0, false));
+    assert_eq!(host.write_all(7, Outcome::Stored), [ErrorCode::None]);
+    for sequence in [1, 0, 2] {
+        host.receive(7, record(7, sequence, false));
+    }
+    host.waiting.rotate_right(1);
+    let expected = [ErrorCode::None, ErrorCode::None, ErrorCode::NotEnoughReplicas];
+    assert_eq!(host.write_all(7, Outcome::Stored), expected);
+}
+
+#[test]
 fn a_batch_that_has_overtaken_a_retry_holds_back_the_next_when_both_have_ended() {
     use ErrorCode::KafkaStorageError;
     for is_transactional in [false, true] {

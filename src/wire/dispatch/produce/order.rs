@@ -118,9 +118,8 @@ impl ProduceOrder {
     /// [Begin](Self::begin) and [end](Self::end) the requests in the order of their arrival. A batch
     /// of an idempotent producer is stored only after the one that has begun before it, whatever
     /// becomes of that one and of the log. If it reaches the log first, it gets
-    /// `NOT_ENOUGH_REPLICAS`, and the client sends it again. Behind the retry of a stored batch it may get
-    /// `OUT_OF_ORDER_SEQUENCE_NUMBER` instead. Nothing here orders the batches of other producers, so
-    /// pass all to their log in the order of their requests.
+    /// `NOT_ENOUGH_REPLICAS`, and the client sends it again. Nothing here orders the batches of other
+    /// producers, so pass all to their log in the order of their requests.
     ///
     /// A batch can also reach the log first while the one before it waits for its
     /// [verification](crate::wire::dispatch::Call::Admission). To save that retry, hold a connection's
@@ -169,7 +168,13 @@ impl ProduceOrder {
         /// An error that all clients retry.
         const RETRY: ErrorCode = ErrorCode::NotEnoughReplicas;
         let Batch { key, sequence, .. } = *batch;
-        let unended = self.unended(key..=key).last().and_then(|it| Refusal::new(it, RETRY, now));
+        // The last one may be the retry of a stored batch, which would let this one overtake the others.
+        let predecessor = self
+            .unended(key..=key)
+            .filter(|it| sequence.follows(*it))
+            .reduce(|highest, it| if it.goes_back_from(highest) { highest } else { it });
+        let unended = predecessor.or_else(|| self.unended(key..=key).last());
+        let unended = unended.and_then(|it| Refusal::new(it, RETRY, now));
         let fenced = self.unended(key..=key).filter(|it| sequence.has_later_epoch(*it)).last();
         match (unended.as_ref().or_else(|| self.failures.get(&key)), fenced) {
             (Some(previous), _) if sequence.follows(previous.batch) => {
