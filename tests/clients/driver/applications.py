@@ -1,4 +1,13 @@
-"""Applications with a client's default settings: what they are told to send, and what they report."""
+"""Applications with a client's default settings: what they are told to send, and what they report.
+
+An application prints `done` when it has started, and after each command. It reports each record as `delivered NUMBER`
+or `failed NUMBER REASON`. Its consumer prints `read NUMBER` and `error REASON`. The number of a tombstone is its key.
+
+    send TOPIC FROM COUNT SIZE KEYS              values of that size, which begin with their numbers;
+                                                 the key is the number modulo KEYS
+    subscribe TOPIC                              consumes from now on, in a group that is named like the topic
+    purge                                        gives up the records that are not in flight; confluent-kafka only
+"""
 
 import time
 from collections.abc import Callable, Sequence

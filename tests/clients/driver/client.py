@@ -1,4 +1,35 @@
-"""One client process, and the check that the consumed records equal the produced records."""
+"""One client process, and the check that the consumed records equal the produced records.
+
+Each client's program reads one command a line, and prints `done` or `failed REASON`:
+
+    create TOPIC PARTITIONS
+    delete TOPIC
+    topics                                       prints `topic NAME` for each
+    produce TOPIC PARTITIONS FROM COUNT LABEL    records LABEL-n for n from FROM, each to partition n modulo PARTITIONS
+    stamp TOPIC TIME ...                         a record with each timestamp, to partition 0;
+                                                 Java and confluent-kafka only
+    find TOPIC TIME                              prints `found OFFSET` from `offsetsForTimes` for partition 0, or -1;
+                                                 Java and confluent-kafka only
+    compress CODEC                               what `produce` compresses with from now on; for `compatibility`
+    consume GROUP COUNT TOPIC ...                joins the group, prints COUNT committed records as `poll` does, commits
+                                                 and leaves; for `compatibility`
+    assign TOPIC:PARTITIONS ...                  the whole assignment; what is new in it is read from the beginning
+    recreated TOPIC PARTITIONS                   what this client requires an application to do
+                                                 when a topic was recreated
+    poll POLLS ENOUGH                            polls of 5 ms each, until ENOUGH records have come unless that is 0;
+                                                 prints `record TOPIC PARTITION OFFSET VALUE` for each; Java prints
+                                                 `KEY=` as the value of a tombstone
+    committed                                    starts over with a consumer that reads committed records only
+    open ID                                      a producer that stays open: idempotent, and of that transactional id
+                                                 unless it is -; the one before it is closed
+    send TOPIC PARTITIONS FROM COUNT LABEL       sends the same records as `produce`, with that producer
+    copy GROUP PROTOCOL INPUT OUTPUT COUNT       joins the group, sends COUNT records of INPUT to OUTPUT and their
+                                                 offsets to the open transaction, and leaves;
+                                                 Java and confluent-kafka only
+    flush                                        waits until all of them are acknowledged
+    begin, commit, abort                         a transaction of that producer; commit flushes first
+    quit                                         closes producer and consumer and ends
+"""
 
 import time
 from collections import defaultdict, namedtuple

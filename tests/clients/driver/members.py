@@ -1,4 +1,14 @@
-"""Members of consumer groups. Each is a process, separate from the client that creates topics and produces."""
+"""Members of consumer groups. Each is a process, separate from the client that creates topics and produces.
+
+A member responds like a client of `client.py`, and executes other commands:
+
+    subscribe TOPIC ...                          what it consumes from now on
+    poll POLLS ENOUGH                            as in `client.py`
+    match PATTERN                                consumes the topics that match; Java and confluent-kafka only
+    grow TOPIC PARTITIONS                        gives the topic more partitions; Java and confluent-kafka only
+    assignment                                   prints `assigned TOPIC PARTITION` for each partition that it has
+    quit                                         leaves the group and ends
+"""
 
 import time
 from collections import defaultdict

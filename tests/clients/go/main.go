@@ -1,4 +1,4 @@
-// Executes the driver's commands with franz-go. The commands are described in ../README.md.
+// Executes the driver's commands with franz-go. The commands are described in ../driver/client.py.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// An application with the default settings of Apache Kafka's Java client. The commands are described in ../README.md.
+// An application with the default settings of Apache Kafka's Java client. The commands are described in ../driver/applications.py.
 
 import java.io.BufferedReader;
 import java.io.IOException;

@@ -1,4 +1,4 @@
-// Executes the driver's commands with Apache Kafka's Java client. The commands are described in ../README.md.
+// Executes the driver's commands with Apache Kafka's Java client. The commands are described in ../driver/client.py.
 
 import java.io.BufferedReader;
 import java.io.IOException;

@@ -1,4 +1,4 @@
-// A member of a consumer group, using Apache Kafka's Java client. The commands are described in ../README.md.
+// A member of a consumer group, using Apache Kafka's Java client. The commands are described in ../driver/members.py.
 
 import java.io.BufferedReader;
 import java.io.IOException;

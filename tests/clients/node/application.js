@@ -1,5 +1,5 @@
 // @ts-check
-// An application with the default settings of kafkajs. The commands are described in ../README.md.
+// An application with the default settings of kafkajs. The commands are described in ../driver/applications.py.
 'use strict'
 
 const readline = require('node:readline')

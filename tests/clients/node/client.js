@@ -1,5 +1,5 @@
 // @ts-check
-// Executes the commands of the scenario `compatibility` with kafkajs. They are described in ../README.md.
+// Executes the commands of the scenario `compatibility` with kafkajs. They are described in ../driver/client.py.
 'use strict'
 
 const readline = require('node:readline')

@@ -1,4 +1,4 @@
-"""What the applications in Python share: their commands and their output, which ../README.md describes."""
+"""What the applications in Python share: their commands and their output, which ../driver/applications.py describes."""
 
 import sys
 import threading

@@ -1,4 +1,4 @@
-"""Reads the driver's commands, described in ../README.md, and lets a client execute them."""
+"""Reads the driver's commands, described in ../driver/client.py, and lets a client execute them."""
 
 import sys
 

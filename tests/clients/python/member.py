@@ -1,4 +1,4 @@
-"""A member of a consumer group: executes the driver's commands, which ../README.md describes."""
+"""A member of a consumer group: executes the driver's commands, which ../driver/members.py describes."""
 
 import sys
 

@@ -1,4 +1,4 @@
-// An application with the default settings of franz-go, sarama or kafka-go. The commands are described in ../../README.md.
+// An application with the default settings of franz-go, sarama or kafka-go. The commands are described in ../../driver/applications.py.
 //
 //	LIBRARY=sarama application BROKER MODE
 package main

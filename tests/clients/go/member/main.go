@@ -1,4 +1,4 @@
-// A member of a consumer group, using franz-go. The commands are described in ../../README.md.
+// A member of a consumer group, using franz-go. The commands are described in ../../driver/members.py.
 package main
 
 import (
