@@ -198,7 +198,7 @@ impl Scan<'_> {
             if let Err(stop) = self.add(&batch, bytes) {
                 break Some(stop);
             }
-            if is_empty_data(&batch, bytes) && !self.limits.keeps_empty_batches {
+            if !self.limits.keeps_empty_batches && is_empty_data(&batch, bytes) {
                 self.last_empty = Some(buffer.slice(kept.end..end));
                 if !kept.is_empty() {
                     keep(buffer.slice(kept));

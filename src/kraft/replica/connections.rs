@@ -64,10 +64,12 @@ impl Connections {
         self.states.get(self.position(node).ok()?).map(|&(_, state)| state)
     }
 
+    #[allow(clippy::indexing_slicing, reason = "`position` has found the entry")]
     fn set_state(&mut self, node: i32, state: ConnectionState) {
-        self.reset(node);
-        let (Ok(index) | Err(index)) = self.position(node);
-        self.states.insert(index, (node, state));
+        match self.position(node) {
+            Ok(index) => self.states[index] = (node, state),
+            Err(index) => self.states.insert(index, (node, state)),
+        }
     }
 
     /// Milliseconds until the node is idle again.

@@ -107,6 +107,7 @@ pub use response::{
     ResponseBuilder, answered_topics, error_response, partition_result, response_head,
 };
 pub(super) use vectored::encode_response_vectored;
+pub(super) use versions::TOPIC_IDS_VERSION;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `FetchSender`")]

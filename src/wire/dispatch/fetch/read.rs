@@ -18,13 +18,12 @@ use crate::partition::FetchData;
 use crate::time::Monotonic;
 use crate::topic::{TopicId, TopicName, TopicPartition};
 use crate::wire::dispatch::call::{LogEpoch, check_leader_epoch};
+use crate::wire::fetch::TOPIC_IDS_VERSION;
 
 /// The number of offsets that a segment of Kafka's can hold: its indexes have 31 bits for each.
 const SEGMENT_OFFSETS: i64 = 1 << 31;
 /// The first version whose clients know `KAFKA_STORAGE_ERROR`.
 const STORAGE_ERROR_VERSION: i16 = 6;
-/// The first version that a `Refetch` can send, since it names its topic by id.
-const REFETCH_VERSION: i16 = 13;
 /// The first version whose errors include the current leader (KIP-951).
 const CURRENT_LEADER_VERSION: i16 = 16;
 
@@ -473,7 +472,8 @@ impl FetchExchange {
             max_bytes: if is_from_follower { max_bytes.min(segment_bytes) } else { max_bytes },
             min_one_batch: self.record_bytes == 0,
             max_offsets: if is_from_follower { SEGMENT_OFFSETS } else { i64::MAX },
-            keeps_empty_batches: is_from_follower || self.request.api_version >= REFETCH_VERSION,
+            // A `Refetch` names its topic by id, so an older request is never one.
+            keeps_empty_batches: is_from_follower || self.request.api_version >= TOPIC_IDS_VERSION,
             is_by_size: false,
         }
     }
