@@ -1,11 +1,17 @@
-//! Stable sorting for cold paths, with a small code size.
+//! Stable sorting and sorted collections for cold paths, with a small code size.
 //!
 //! Each call site of a slice's `sort_*` compiles a copy of the whole algorithm for its closure, and
 //! so does each `collect` into a `BTreeMap` or `BTreeSet`. These functions share one copy. The cost
 //! is an indirect call for each comparison, and an allocation if the items are not sorted yet.
+//!
+//! Each type of `BTreeMap` or `BTreeSet` also compiles about a hundred functions. A collection that
+//! is built once and then only read needs none of them: use [`SortedMap`] or [`sorted_distinct`].
+//! To fill a B-tree that changes later, `extend` it, which compiles no sort.
 
 use alloc::vec::Vec;
+use core::borrow::Borrow;
 use core::cmp::Ordering;
+use core::{fmt, mem};
 
 /// As [`slice::sort`].
 pub(crate) fn sort<T: Ord>(items: &mut [T]) {
@@ -24,6 +30,14 @@ pub(crate) fn sort_by<T>(items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) 
     permute(order, &mut |one, other| items.swap(one, other));
 }
 
+/// The items in ascending order, each once.
+pub(crate) fn sorted_distinct<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut items: Vec<T> = items.collect();
+    sort(&mut items);
+    items.dedup();
+    items
+}
+
 /// For each position, the index of the item that belongs there. Empty if no item has to move.
 fn sorted_indices(len: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
     if (1..len).all(|index| compare(index - 1, index).is_le()) {
@@ -39,7 +53,7 @@ fn permute(mut order: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
     for start in 0..order.len() {
         let mut position = start;
         while let Some(entry) = order.get_mut(position) {
-            let source = core::mem::replace(entry, position);
+            let source = mem::replace(entry, position);
             if source == start {
                 break;
             }
@@ -49,9 +63,70 @@ fn permute(mut order: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
     }
 }
 
+/// A map that does not change once it is collected. Of the entries with one key, the last wins.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct SortedMap<K, V>(Vec<(K, V)>);
+
+impl<K: Ord, V> SortedMap<K, V> {
+    /// O(log n).
+    pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        let index = self.0.binary_search_by(|entry| entry.0.borrow().cmp(key)).ok()?;
+        Some(&self.0.get(index)?.1)
+    }
+
+    /// The entries by ascending key.
+    pub(crate) fn entries(&self) -> &[(K, V)] {
+        &self.0
+    }
+
+    /// The entries by ascending key.
+    pub(crate) fn into_entries(self) -> Vec<(K, V)> {
+        self.0
+    }
+}
+
+impl<K: Ord, V> From<Vec<(K, V)>> for SortedMap<K, V> {
+    fn from(mut entries: Vec<(K, V)>) -> Self {
+        sort_by(&mut entries, |one, other| one.0.cmp(&other.0));
+        entries.dedup_by(|later, kept| {
+            let is_repeated = later.0 == kept.0;
+            if is_repeated {
+                mem::swap(later, kept);
+            }
+            is_repeated
+        });
+        // Repeated keys must not hold memory that no limit counts.
+        entries.shrink_to_fit();
+        Self(entries)
+    }
+}
+
+impl<K: Ord, V> FromIterator<(K, V)> for SortedMap<K, V> {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
+        Vec::from_iter(entries).into()
+    }
+}
+
+impl<K, V> Default for SortedMap<K, V> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for SortedMap<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.0.iter().map(|(key, value)| (key, value))).finish()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use alloc::collections::{BTreeMap, BTreeSet};
+    use alloc::format;
     use proptest::prelude::*;
 
     proptest! {
@@ -61,6 +136,23 @@ mod tests {
             expected.sort_by_key(|item| (item.0, item.1));
             sort_by_key(&mut items, |item| (item.0, item.1));
             prop_assert_eq!(items, expected);
+        }
+
+        #[test]
+        fn distinct_items_are_those_of_a_set(items in any::<Vec<u8>>()) {
+            let expected = Vec::from_iter(BTreeSet::from_iter(&items));
+            prop_assert_eq!(sorted_distinct(items.iter()), expected);
+        }
+
+        #[test]
+        fn a_sorted_map_reads_as_a_b_tree(entries in any::<Vec<(u8, u8)>>()) {
+            let expected = BTreeMap::from_iter(entries.clone());
+            let map = SortedMap::from_iter(entries);
+            for key in 0..=u8::MAX {
+                prop_assert_eq!(map.get(&key), expected.get(&key));
+            }
+            prop_assert_eq!(format!("{map:?}"), format!("{expected:?}"));
+            prop_assert_eq!(map.into_entries(), Vec::from_iter(expected));
         }
     }
 }

@@ -49,7 +49,8 @@ impl LocalProducerIds {
     pub fn recover<'a>(block_end: i64, logs: impl IntoIterator<Item = &'a PartitionLog>) -> Self {
         let block_end = block_end.max(0);
         let ids = logs.into_iter().flat_map(|log| log.producers().producers().map(|(id, _)| id));
-        let in_use: BTreeSet<i64> = ids.filter(|&id| id >= block_end).collect();
+        let mut in_use = BTreeSet::new();
+        in_use.extend(ids.filter(|&id| id >= block_end));
         if let Some(producer_id) = in_use.last() {
             error!(producer_id, block_end, "a log has a producer id beyond the stored block");
         }

@@ -600,7 +600,7 @@ fn normalize_and_validate(description: &mut TopologyDescription) -> Description 
             (successors, true),
         ] {
             let mut seen = BTreeSet::new();
-            names.retain(|name| applies_to_node && seen.insert(name.clone()));
+            names.retain(|name| applies_to_node && seen.insert(Box::<str>::from(name.as_str())));
         }
     }
     let stores = global_stores.iter().map(|it| (it.0.node_type, it.1.node_type));

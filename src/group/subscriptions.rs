@@ -447,10 +447,15 @@ impl Subscriptions {
             let name = name.as_ref();
             new_topics.push(self.topics.find_or_insert(name, || Topic::new(name)));
         }
-        new_topics.sort_unstable_by(|&a, &b| compare_by_name(&self.topics, a, b));
+        self.sort_by_name(&mut new_topics);
         new_topics.dedup();
         self.set_topics(group, &new_topics, retention);
         self.new_topics = new_topics;
+    }
+
+    /// Not part of `replace`, where the sort would be compiled once for each type of iterator.
+    fn sort_by_name(&self, topics: &mut [TopicKey]) {
+        topics.sort_unstable_by(|&a, &b| compare_by_name(&self.topics, a, b));
     }
 
     /// Sets the group's topics to these keys, which are sorted by topic name.

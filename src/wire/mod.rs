@@ -41,6 +41,7 @@ mod decode;
 mod encode;
 mod error;
 mod hook;
+mod repeats;
 #[cfg(feature = "share")]
 mod share_state;
 #[cfg(feature = "access")]

@@ -2,7 +2,7 @@
 //! compute the target assignment, and reconcile the member. Also the removal of members.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::group::{
@@ -27,7 +27,7 @@ use crate::group::shared_list::SharedList;
 use crate::metadata::{MetadataImage, TopicView};
 use crate::random::Random;
 use crate::request_id::RequestId;
-use crate::sort::sort_by_key;
+use crate::sort::{sort_by_key, sorted_distinct};
 use crate::topic::{TopicId, TopicIdPartition, TopicName};
 
 /// The changes that a request has made to its member.
@@ -276,7 +276,7 @@ impl ConsumerGroupMut<'_> {
         removal: Removal,
     ) -> Result<(), ModernError> {
         let regexes = members.iter().filter_map(|&key| self.group.member(key)?.metadata().regex());
-        let regexes: BTreeSet<Box<str>> = regexes.map(Box::from).collect();
+        let regexes = sorted_distinct(regexes.map(Box::<str>::from));
         self.remove_members(members, |group| {
             group.delete_unused_regexes(regexes);
             group.bump_epoch(Some(removal.reason())).map(drop)

@@ -2,7 +2,6 @@
 //! and the back-off after a failure.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::config::ModernSettings;
@@ -19,6 +18,7 @@ use crate::group::runtime::{
 use crate::group::subscriptions::{HashRetention, Subscriptions};
 use crate::group::topic_hash::MetadataHash;
 use crate::metadata::MetadataImage;
+use crate::sort::SortedMap;
 use crate::time::{Monotonic, Timestamp};
 
 /// A mutable borrow of a group, and of the coordinator state that one operation needs. Each
@@ -129,9 +129,9 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
                 let before = self.group.member(self.group.find(id)?)?.target_record()?;
                 Some((id.clone(), before.without_revoked(target)?))
             });
-            let retained: BTreeMap<Box<str>, K::Target> = retained.collect();
+            let retained: SortedMap<Box<str>, K::Target> = retained.collect();
             targets.retain(|(id, target)| retained.get(id) != Some(target));
-            targets.splice(..0, retained);
+            targets.splice(..0, retained.into_entries());
         }
         self.journal.split_point();
         for (id, target) in targets {

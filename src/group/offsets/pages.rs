@@ -136,8 +136,9 @@ impl Pages {
             if slots.is_empty() {
                 *current = key;
             } else {
-                let page = (*current, core::mem::take(slots));
-                *self = Self::Many(BTreeMap::from([page]));
+                let mut pages = BTreeMap::new();
+                pages.insert(*current, core::mem::take(slots));
+                *self = Self::Many(pages);
                 *bytes += PAGE_MAP_BYTES;
             }
         }

@@ -219,12 +219,12 @@ impl OffsetStore {
     pub(in crate::group) fn missing_topics(
         &self,
         exists: impl Fn(&str) -> bool,
-    ) -> alloc::collections::BTreeSet<(&str, TopicId)> {
+    ) -> Vec<(&str, TopicId)> {
         let missing = self.topic_names().filter(|(_, name)| !exists(name));
         let offsets = missing.flat_map(|(topic, name)| {
             self.keys_of_topic(topic).flat_map(|key| self.topic_ids(key)).map(move |id| (name, id))
         });
-        offsets.filter(|(_, id)| !id.is_zero()).collect()
+        crate::sort::sorted_distinct(offsets.filter(|(_, id)| !id.is_zero()))
     }
 
     /// The topic ids of a partition's committed and pending offsets.

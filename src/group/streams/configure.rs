@@ -15,7 +15,7 @@ use crate::error_code::ErrorCode;
 use crate::group::heap::{self, HeapSize};
 use crate::group::shared_list::SharedList;
 use crate::group_record::{CopartitionGroup, InternalTopic, StreamsTopology, Subtopology};
-use crate::sort::{sort, sort_by_key};
+use crate::sort::{SortedMap, sort, sort_by_key, sorted_distinct};
 use crate::topic::TopicName;
 
 /// A topology with its task counts and partition counts, or the reason why it is not ready.
@@ -310,7 +310,8 @@ impl<'t> PartitionPlanner<'t> {
     fn plan_repartition_topics(&mut self) -> Result<(), TopologyError> {
         let mut readers = self.readers();
         let fixed = self.repartition_topics().filter(|topic| topic.partitions != 0);
-        self.planned = fixed.map(|topic| (&*topic.name, topic.partitions)).collect();
+        let fixed: Vec<_> = fixed.map(|topic| (&*topic.name, topic.partitions)).collect();
+        self.planned.extend(fixed);
         let mut queue = BTreeSet::new();
         queue.extend((0..self.subtopologies.len()).map(|index| (0_usize, index)));
         let mut done = BTreeSet::new();
@@ -450,7 +451,7 @@ impl<'t> PartitionPlanner<'t> {
     /// Returns all internal topics, sorted by name, with their required partition counts.
     fn internal_topics(&mut self) -> Result<Vec<(&'t InternalTopic, i32)>, TopologyError> {
         sort_by_key(&mut self.subtopologies, |subtopology| &*subtopology.id);
-        let mut entries = BTreeMap::new();
+        let mut entries = Vec::new();
         for &subtopology in &self.subtopologies {
             let lists =
                 [&subtopology.repartition_source_topics, &subtopology.state_changelog_topics];
@@ -465,10 +466,10 @@ impl<'t> PartitionPlanner<'t> {
                 if has_duplicates(&mut topic.configs.iter().map(|(key, _)| &**key)) {
                     return Err(TopologyError::Malformed("a config of a topic twice"));
                 }
-                entries.insert(&*topic.name, (topic, count));
+                entries.push((&*topic.name, (topic, count)));
             }
         }
-        Ok(entries.into_values().collect())
+        Ok(SortedMap::from(entries).entries().iter().map(|&(_, entry)| entry).collect())
     }
 
     /// Returns the internal topics to create, and checks the partition counts of existing topics.
@@ -508,31 +509,32 @@ const TOPIC_BYTES: usize = 400;
 #[derive(Debug)]
 pub(in crate::group) struct Topology {
     pub(super) value: StreamsTopology,
-    /// The inputs and the changelogs.
-    pub(super) required_topics: BTreeSet<TopicName>,
+    /// The inputs and the changelogs, sorted and distinct.
+    pub(super) required_topics: Vec<TopicName>,
     /// The inputs of each subtopology.
-    inputs: BTreeMap<Arc<str>, Vec<TopicName>>,
+    inputs: SortedMap<Arc<str>, Vec<TopicName>>,
     /// The subtopology that reads each input topic. If several do, the choice matches Kafka's.
-    readers: BTreeMap<TopicName, Arc<str>>,
+    readers: SortedMap<TopicName, Arc<str>>,
     bytes: usize,
 }
 
 impl Topology {
     pub(super) fn new(value: StreamsTopology) -> Self {
-        let mut required_topics = BTreeSet::new();
-        required_topics.extend(value.required_topics().map(TopicName::from));
-        let (mut inputs, mut readers) = (BTreeMap::new(), BTreeMap::new());
+        let names = sorted_distinct(value.required_topics());
+        let required_topics: Vec<_> = names.iter().copied().map(TopicName::from).collect();
+        let shared_name = |name: &&str| required_topics.get(names.binary_search(name).ok()?);
+        let (mut inputs, mut readers) = (Vec::new(), Vec::new());
         for subtopology in in_java_hash_map_order(&value) {
             let id = Arc::<str>::from(&*subtopology.id);
-            let mut topics = BTreeSet::new();
-            topics.extend(subtopology.inputs().filter_map(|it| required_topics.get(it)).cloned());
+            let topics = sorted_distinct(subtopology.inputs());
+            let topics: Vec<_> = topics.iter().filter_map(shared_name).cloned().collect();
             readers.extend(topics.iter().map(|topic| (topic.clone(), Arc::clone(&id))));
-            inputs.insert(id, topics.into_iter().collect());
+            inputs.push((id, topics));
         }
         // The value, the configured topology, and the indexes each use at most this much memory.
         let subtopologies = value.subtopologies.iter().map(subtopology_bytes).sum::<usize>();
         let bytes = 3 * subtopologies + TOPIC_BYTES * (4 + required_topics.len());
-        Self { value, required_topics, inputs, readers, bytes }
+        Self { value, required_topics, inputs: inputs.into(), readers: readers.into(), bytes }
     }
 
     /// The inputs of a subtopology, each once. O(log subtopologies).

@@ -1,7 +1,6 @@
 //! Conversions between the records of streams groups and the changes that they make.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -20,7 +19,7 @@ use crate::group_record::{
     StreamsGroupTargetAssignmentMetadataValue as TargetMetadataValue, StreamsRecordValue as Value,
     TaskIds,
 };
-use crate::sort::sort;
+use crate::sort::{SortedMap, sort};
 
 /// The change that a record makes.
 pub(in crate::group) fn to_change(value: Value<'_>) -> Change<'_, Streams> {
@@ -28,7 +27,8 @@ pub(in crate::group) fn to_change(value: Value<'_>) -> Change<'_, Streams> {
         Value::Metadata(mut value) => {
             if let Some(value) = &mut value {
                 let configs = value.last_assignment_configs.take().into_iter().flatten();
-                let configs = dedup_keys(configs.map(|config| (config.key, config.value)));
+                let configs: SortedMap<_, _> = configs.map(|it| (it.key, it.value)).collect();
+                let configs = configs.into_entries().into_iter();
                 let configs = configs.map(|(key, value)| AssignmentConfig { key, value });
                 value.last_assignment_configs = Some(configs.collect());
             }
@@ -42,7 +42,8 @@ pub(in crate::group) fn to_change(value: Value<'_>) -> Change<'_, Streams> {
         }
         Value::MemberMetadata(id, mut value) => {
             if let Some(value) = &mut value {
-                value.client_tags = dedup_keys(core::mem::take(&mut value.client_tags)).collect();
+                value.client_tags =
+                    SortedMap::from(core::mem::take(&mut value.client_tags)).into_entries();
             }
             Change::Metadata(id, value.map(Box::new))
         }
@@ -56,13 +57,6 @@ pub(in crate::group) fn to_change(value: Value<'_>) -> Change<'_, Streams> {
             Change::Assignment(id, value.map(read_assignment))
         }
     }
-}
-
-/// Sorts pairs by key. For duplicate keys the last pair wins.
-fn dedup_keys<K: Ord, V>(pairs: impl IntoIterator<Item = (K, V)>) -> impl Iterator<Item = (K, V)> {
-    let mut map = BTreeMap::new();
-    map.extend(pairs);
-    map.into_iter()
 }
 
 fn read_assignment(value: AssignmentValue) -> CurrentTasks {

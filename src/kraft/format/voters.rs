@@ -4,7 +4,8 @@ use crate::kraft::voters::{
     DirectoryId, Endpoint, Endpoints, Host, ListenerName, ParseDirectoryIdError, ReplicaKey,
     SupportedVersions, VoterNode, VoterSet,
 };
-use alloc::collections::BTreeMap;
+use crate::sort::SortedMap;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -83,13 +84,13 @@ impl FromStr for BootstrapServers {
 /// the last wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StaticVoters {
-    addresses: BTreeMap<i32, Address>,
+    addresses: SortedMap<i32, Address>,
 }
 
 impl StaticVoters {
     /// Whether no static voters are configured, which means that the quorum is dynamic.
     pub fn is_empty(&self) -> bool {
-        self.addresses.is_empty()
+        self.addresses.entries().is_empty()
     }
 
     /// The address of the voter with this id.
@@ -99,7 +100,7 @@ impl StaticVoters {
 
     /// The voters, by ascending id.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (i32, &Address)> {
-        self.addresses.iter().map(|(id, address)| (*id, address))
+        self.addresses.entries().iter().map(|(id, address)| (*id, address))
     }
 
     /// The static voter set, with each voter at the default controller listener.
@@ -129,12 +130,7 @@ impl FromStr for StaticVoters {
             }
             Ok((id.parse().map_err(|_| malformed())?, address.parse()?))
         };
-        let mut addresses = BTreeMap::new();
-        for entry in split_config_list(text) {
-            let (id, address) = voter(entry)?;
-            addresses.insert(id, address);
-        }
-        Ok(Self { addresses })
+        Ok(Self { addresses: split_config_list(text).map(voter).collect::<Result<_, _>>()? })
     }
 }
 
@@ -294,7 +290,7 @@ impl FromStr for DynamicVoter {
 /// same voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DynamicVoters {
-    voters: BTreeMap<i32, DynamicVoter>,
+    voters: SortedMap<i32, DynamicVoter>,
 }
 
 impl DynamicVoters {
@@ -303,17 +299,18 @@ impl DynamicVoters {
     /// # Errors
     /// [`ParseVotersError::NoVoters`], [`ParseVotersError::DuplicateNodeId`].
     pub fn new(voters: impl IntoIterator<Item = DynamicVoter>) -> Result<Self, ParseVotersError> {
-        let mut by_id = BTreeMap::new();
+        let (mut seen, mut by_id) = (BTreeSet::new(), Vec::new());
         for voter in voters {
             let node_id = voter.node_id;
-            if by_id.insert(node_id, voter).is_some() {
+            if !seen.insert(node_id) {
                 return Err(ParseVotersError::DuplicateNodeId { node_id });
             }
+            by_id.push((node_id, voter));
         }
         if by_id.is_empty() {
             return Err(ParseVotersError::NoVoters);
         }
-        Ok(Self { voters: by_id })
+        Ok(Self { voters: by_id.into() })
     }
 
     /// The voter with this id.
@@ -323,7 +320,7 @@ impl DynamicVoters {
 
     /// The voters, by ascending id.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &DynamicVoter> {
-        self.voters.values()
+        self.voters.entries().iter().map(|(_, voter)| voter)
     }
 
     /// The voter set of the bootstrap checkpoint, with each voter at the default controller

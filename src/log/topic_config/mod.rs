@@ -3,11 +3,11 @@
 mod definitions;
 mod value;
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::LogConfig;
+use crate::sort::SortedMap;
 
 pub use definitions::ConfigDefinition;
 pub use value::{ConfigError, ConfigType};
@@ -67,16 +67,16 @@ impl TopicConfig {
         overrides: impl IntoIterator<Item = (&'a str, &'a str)>,
         broker_default: impl FnMut(&ConfigDefinition) -> Option<String>,
     ) -> Result<Self, ConfigError> {
-        let overrides: BTreeMap<_, _> = overrides.into_iter().collect();
+        let overrides = SortedMap::from_iter(overrides);
         let internal = &Self::INTERNAL_SEGMENT_BYTES;
         let is_unknown = |name: &str| index_of(name).is_none() && name != internal.name;
-        if let Some(&name) = overrides.keys().find(|name| is_unknown(name)) {
+        if let Some(&(name, _)) = overrides.entries().iter().find(|(name, _)| is_unknown(name)) {
             return Err(ConfigError::UnknownName { name: name.into() });
         }
         for ConfigDefinition { name, kind, .. } in Self::DEFINITIONS.iter().chain([internal]) {
             overrides.get(name).map_or(Ok(()), |value| kind.check(name, value))?;
         }
-        let config = Self::restore(overrides, broker_default);
+        let config = Self::restore(overrides.into_entries(), broker_default);
         let (min_ms, max_ms) =
             (config.long("min.compaction.lag.ms"), config.long("max.compaction.lag.ms"));
         if min_ms > max_ms {
@@ -95,7 +95,7 @@ impl TopicConfig {
         overrides: impl IntoIterator<Item = (&'a str, &'a str)>,
         mut broker_default: impl FnMut(&ConfigDefinition) -> Option<String>,
     ) -> Self {
-        let overrides: BTreeMap<_, _> = overrides.into_iter().collect();
+        let overrides = SortedMap::from_iter(overrides);
         let value = |definition: &ConfigDefinition| {
             let parsed = |value: &str| definition.kind.parsed(value.trim());
             let value = overrides.get(definition.name).copied().and_then(parsed);

@@ -1,7 +1,7 @@
 //! Admin requests. Each covers many group ids or transactional ids, so it may span coordinators.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::any::Any;
@@ -21,6 +21,7 @@ use super::{Context, Exchange, GroupCall, Operation, Reply, Resource, ShardCall,
 use crate::broker::{GroupShard, Shard, TransactionShard};
 use crate::error_code::ErrorCode;
 use crate::group::{ClassicGroupError, DeleteGroupError, GroupResponse};
+use crate::sort::sort_by_key;
 use crate::wire::group::{
     deleted_groups, described_consumer_group, described_group, listed_group, named_groups,
     with_group_filter,
@@ -40,15 +41,14 @@ impl IdsByPartition {
         ids: impl IntoIterator<Item = &'a str>,
         partition_for: impl Fn(&str) -> Result<u32, ErrorCode>,
     ) -> Self {
-        let (mut unauthorized, mut by_partition) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let (mut unauthorized, mut authorized) = (Vec::new(), Vec::new());
         for id in ids {
             match partition_for(id) {
-                Ok(partition) => by_partition.entry(partition).or_default().push(id.into()),
+                Ok(partition) => authorized.push((partition, id)),
                 Err(code) => unauthorized.push((id.into(), code)),
             }
         }
-        let by_partition = by_partition.into_iter().map(|(index, ids)| (index, ids.into()));
-        Self { unauthorized, by_partition: by_partition.collect() }
+        Self { unauthorized, by_partition: group_by_partition(authorized) }
     }
 
     pub(super) fn groups(ids: &[GroupId], operation: Operation, context: &Context<'_>) -> Self {
@@ -87,6 +87,16 @@ impl IdsByPartition {
         }
         merged
     }
+}
+
+/// Groups ids by ascending partition. The ids of one partition keep their order.
+fn group_by_partition(mut ids: Vec<(u32, &str)>) -> Vec<(u32, Arc<[Box<str>]>)> {
+    sort_by_key(&mut ids, |&(partition, _)| partition);
+    let groups = ids.chunk_by(|one, next| one.0 == next.0).filter_map(|ids| {
+        let &(partition, _) = ids.first()?;
+        Some((partition, ids.iter().map(|&(_, id)| id.into()).collect()))
+    });
+    groups.collect()
 }
 
 pub(super) fn describe_groups(request: &DescribeGroupsRequest, context: &Context<'_>) -> Exchange {

@@ -160,7 +160,8 @@ fn results<'a>(
 ) -> impl Iterator<Item = (&'a AlterConfigsResource, ErrorCode, Option<StrBytes>)> {
     let key = |it: &'a AlterConfigsResource| (it.resource_type, &it.resource_name);
     let mut seen = BTreeSet::new();
-    let repeated: BTreeSet<_> = resources.iter().map(key).filter(|it| !seen.insert(*it)).collect();
+    let mut repeated = BTreeSet::new();
+    repeated.extend(resources.iter().map(key).filter(|it| !seen.insert(*it)));
     let mut result = move |resource: &'a AlterConfigsResource| {
         if repeated.contains(&key(resource)) {
             return Err(invalid_request("Each resource must appear at most once."));
@@ -186,7 +187,7 @@ fn invalid_request(message: impl Into<String>) -> ApiError {
 /// Kafka: `ConfigAdminManager.preprocess`.
 fn check_resource(resource: &AlterConfigsResource, api: Api) -> Result<(), ApiError> {
     let mut names = BTreeSet::new();
-    if !resource.configs.iter().all(|config| names.insert(&config.name)) {
+    if !resource.configs.iter().all(|config| names.insert(config.name.as_str())) {
         return Err(invalid_request("Error due to duplicate config keys"));
     }
     let lacks_value = |it: &&AlterableConfig| it.config_operation != DELETE && it.value.is_none();
@@ -274,7 +275,8 @@ fn append<'a>(mut items: Vec<&'a str>, operand: &'a str) -> String {
 
 /// Each item of the operand removes the first that equals it.
 fn subtract(mut items: Vec<&str>, operand: &str) -> String {
-    let mut removals: BTreeMap<_, usize> = items.iter().map(|item| (*item, 0)).collect();
+    let mut removals: BTreeMap<_, usize> = BTreeMap::new();
+    removals.extend(items.iter().map(|item| (*item, 0)));
     for item in operand_items(operand) {
         if let Some(count) = removals.get_mut(item) {
             *count += 1;

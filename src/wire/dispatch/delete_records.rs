@@ -1,19 +1,17 @@
 //! `DeleteRecords`.
 
 use core::mem::swap;
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
+use kafka_protocol::messages::delete_records_request::DeleteRecordsTopic;
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
-use super::repeats::Repeats;
 use super::{Context, Operation, Resource};
 use crate::error_code::ErrorCode;
 use crate::log::LogConfig;
 use crate::topic::is_internal;
+use crate::wire::repeats::Repeats;
 
 /// The response to `DeleteRecords`, in versions 0 to 2. O(n log n) in the request.
 ///
@@ -31,12 +29,12 @@ pub fn delete_records(
 ) -> DeleteRecordsResponse {
     let mut topics = request.topics;
     topics.retain(|topic| !topic.partitions.is_empty());
-    Repeats::<DeleteRecordsTopic>::new().merge(
+    Repeats::new().merge(
         &mut topics,
         |one, other| one.name.cmp(&other.name),
         |first, later| first.partitions.append(&mut later.partitions),
     );
-    let mut repeats = Repeats::<DeleteRecordsPartition>::new();
+    let mut repeats = Repeats::new();
     let results = topics.into_iter().map(|DeleteRecordsTopic { name, mut partitions, .. }| {
         repeats.merge(&mut partitions, |a, b| a.partition_index.cmp(&b.partition_index), swap);
         let authorized = context.authorize(Operation::Delete, Resource::Topic(&name));

@@ -9,7 +9,6 @@ use kafka_protocol::messages::list_offsets_response::{
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
 use super::call::check_log;
-use super::repeats::Repeats;
 use super::{Call, Context, Exchange, Operation, Reply, Resource};
 use crate::broker::{IsolationLevel, PartitionLog};
 use crate::error_code::ErrorCode;
@@ -19,6 +18,7 @@ use crate::leader_epoch::OffsetAndEpoch;
 use crate::share_partition::ShareOffsetReset;
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicPartition};
+use crate::wire::repeats::Repeats;
 #[cfg(feature = "cluster")]
 use crate::{
     broker::{ListOffsetsQuery, Replication},
@@ -283,7 +283,7 @@ fn mark_repeats(
     partitions: Vec<ListOffsetsPartition>,
 ) -> impl Iterator<Item = (ListOffsetsPartition, bool)> {
     let mut partitions = partitions.into_iter().map(|it| (it, false)).collect();
-    Repeats::<(ListOffsetsPartition, bool)>::new().merge(
+    Repeats::new().merge(
         &mut partitions,
         |a, b| a.0.partition_index.cmp(&b.0.partition_index),
         |(_, is_repeated), _| *is_repeated = true,

@@ -135,7 +135,6 @@ mod offsets;
 mod produce;
 #[cfg(all(feature = "access", feature = "cluster"))]
 mod quotas;
-mod repeats;
 mod replicas;
 #[cfg(feature = "share")]
 mod share_fetch;
@@ -295,14 +294,19 @@ impl<R> Exchange<R> {
         calls: impl IntoIterator<Item = impl Into<Call>>,
         respond: impl FnOnce(Vec<Reply>, &Context<'_>) -> T + Send + Sync + 'static,
     ) -> Self {
-        let calls: VecDeque<_> = calls.into_iter().map(Into::into).enumerate().collect();
+        let calls = calls.into_iter().map(Into::into).enumerate().collect();
+        Self::from_parts(calls, Box::new(|replies, context| respond(replies, context).into()))
+    }
+
+    /// The part of `from_calls` that is compiled only once for all its callers.
+    fn from_parts(calls: VecDeque<(usize, Call)>, respond: ResponseFn<R>) -> Self {
         Self {
             request_fingerprint: 0,
             began_with_authorizer: false,
             replies: calls.iter().map(|_| None).collect(),
             pending_replies: calls.len(),
             calls,
-            respond: Box::new(|replies, context| respond(replies, context).into()),
+            respond,
         }
     }
 

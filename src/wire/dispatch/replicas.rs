@@ -16,12 +16,12 @@ use kafka_protocol::messages::{
 };
 
 use super::api_error::{ApiError, denied, message_field};
-use super::repeats::Repeats;
 use super::{Context, Operation, Resource};
 use crate::error_code::ErrorCode;
 use crate::metadata::TopicView;
 use crate::producer::ProducerEntry;
 use crate::topic::TopicName;
+use crate::wire::repeats::Repeats;
 use crate::wire::str_bytes;
 
 /// The response to `DescribeProducers`, in version 0. O(n log n) in the request, plus the producers.
@@ -40,7 +40,7 @@ pub fn describe_producers(
 ) -> DescribeProducersResponse {
     // With repeats, a small request could have a huge response.
     let mut topics = request.topics;
-    Repeats::<TopicRequest>::new().merge(
+    Repeats::new().merge(
         &mut topics,
         |one, other| one.name.cmp(&other.name),
         |first, later| first.partition_indexes.append(&mut later.partition_indexes),

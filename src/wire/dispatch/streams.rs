@@ -110,7 +110,7 @@ fn describe(request: &DescribeRequest, context: &Context<'_>) -> Exchange<Stream
     let include_description = request.include_topology_description;
     let (mut groups, mut empty_id, mut accepted_ids) = (Vec::new(), None, Vec::new());
     let mut seen = BTreeSet::new();
-    for group_id in request.group_ids.iter().filter(|&id| seen.insert(id)).cloned() {
+    for group_id in request.group_ids.iter().filter(|&id| seen.insert(id.as_str())).cloned() {
         match context.authorize(Operation::Describe, Resource::Group(&group_id)) {
             Err(code) => groups.push(DescribedGroup::failed(group_id, code)),
             Ok(()) if group_id.is_empty() => empty_id = Some(group_id),

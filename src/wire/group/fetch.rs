@@ -18,6 +18,7 @@ use crate::group::offsets::{
     FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToFetch, OffsetsError,
 };
 use crate::metadata::{MetadataImage, TopicView};
+use crate::wire::repeats::Repeats;
 
 /// The first version with a group-level error code. Earlier versions set it on each partition.
 const GROUP_ERROR_VERSION: i16 = 2;
@@ -80,10 +81,9 @@ impl PendingFetch {
         mut may_describe: impl FnMut(&str) -> bool,
     ) -> Vec<Self> {
         let require_stable = request.require_stable;
-        let mut seen = BTreeSet::new();
-        let groups = groups(request, version).into_iter();
-        let groups = groups.filter(|group| seen.insert(group.group_id.clone()));
-        let groups = groups.map(|mut group| {
+        let mut groups = groups(request, version);
+        Repeats::new().merge(&mut groups, |a, b| a.group_id.cmp(&b.group_id), |_, _| {});
+        let groups = groups.into_iter().map(|mut group| {
             let mut rejected_topics = Vec::new();
             if let Some(topics) = &mut group.topics {
                 dedup_partitions(topics);

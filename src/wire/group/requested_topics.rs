@@ -1,7 +1,6 @@
 //! The topics of an offset commit or deletion request: which partitions are passed to the
 //! coordinator, and which errors the other partitions get.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use kafka_protocol::messages::TopicName;
 use uuid::Uuid;
@@ -10,6 +9,7 @@ use super::str_bytes;
 use crate::error_code::ErrorCode;
 use crate::metadata::{MetadataImage, TopicView};
 use crate::topic::TopicId;
+use crate::wire::repeats::Repeats;
 
 /// The topics of a request. `P` is the request's data for one partition.
 #[derive(Clone, Debug)]
@@ -126,23 +126,20 @@ impl<P> RequestedTopics<P> {
         if rejected.is_empty() {
             results
         } else {
-            merge_by_topic(rejected.into_iter().chain(results))
+            rejected.append(&mut results);
+            merge_by_topic(rejected)
         }
     }
 }
 
 /// Merges the entries of each topic into its first occurrence.
-fn merge_by_topic(topics: impl Iterator<Item = TopicResult>) -> Vec<TopicResult> {
-    let mut merged: Vec<TopicResult> = Vec::new();
-    let mut positions = BTreeMap::new();
-    for topic in topics {
-        let position = *positions.entry((topic.id, topic.name.clone())).or_insert(merged.len());
-        match merged.get_mut(position) {
-            Some(first) => first.partitions.extend(topic.partitions),
-            None => merged.push(topic),
-        }
-    }
-    merged
+fn merge_by_topic(mut topics: Vec<TopicResult>) -> Vec<TopicResult> {
+    Repeats::new().merge(
+        &mut topics,
+        |a, b| (a.id, &a.name).cmp(&(b.id, &b.name)),
+        |first, later| first.partitions.append(&mut later.partitions),
+    );
+    topics
 }
 
 /// Returns a function that looks up a topic in `image` and authorizes it with `may_read`.

@@ -17,6 +17,7 @@ use super::{Broker, CallError, ConnectionId, Output};
 use crate::error_code::ErrorCode;
 use crate::events::{debug, info};
 use crate::request_id::RequestId;
+use crate::sort::sort;
 use crate::time::Monotonic;
 use crate::wire::Preamble;
 use crate::wire::dispatch::ProduceOrder;
@@ -391,7 +392,7 @@ impl Broker {
         self.config.response_bytes_max.saturating_sub(self.connections.response_bytes) / 4 + 1
     }
 
-    fn run_connection(&mut self, id: ConnectionId, dequeue: impl FnOnce(&mut Connection)) {
+    fn run_connection(&mut self, id: ConnectionId, dequeue: fn(&mut Connection)) {
         let Some(mut connection) = self.connections.take(id) else { return };
         dequeue(&mut connection);
         let advanced = self.advance_connection(&mut connection);
@@ -528,7 +529,7 @@ impl Broker {
         let open = self.connections.open.values().flatten();
         let mut holders: Vec<_> =
             open.filter_map(|it| Some((self.holds_memory_since(it, max_bytes)?, it.id))).collect();
-        holders.sort_unstable();
+        sort(&mut holders);
         // Without a least age, the newest response is one that its client has had no time to read.
         holders.pop_if(|_| min_age_ms == 0);
         for (since, id) in holders {

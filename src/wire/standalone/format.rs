@@ -279,7 +279,11 @@ pub(super) fn array<'a, T>(
     mut element: impl FnMut(&mut Reader<'a>) -> Result<T, Damage>,
 ) -> Result<Vec<T>, Damage> {
     let count = reader.compact_count(1, "array")?.unwrap_or(0);
-    (0..count).map(|_| element(reader)).collect()
+    let mut elements = Vec::new();
+    for _ in 0..count {
+        elements.push(element(reader)?);
+    }
+    Ok(elements)
 }
 
 pub(super) fn topic_id(reader: &mut Reader<'_>) -> Result<TopicId, Damage> {
@@ -365,7 +369,9 @@ fn configs(reader: &mut Reader<'_>) -> Result<BTreeMap<String, String>, Damage> 
     let config = |reader: &mut Reader<'_>| {
         Ok((reader.compact_string("config")?.into(), reader.compact_string("value")?.into()))
     };
-    Ok(array(reader, config)?.into_iter().collect())
+    let mut configs = BTreeMap::new();
+    configs.extend(array(reader, config)?);
+    Ok(configs)
 }
 
 impl TopicChange {

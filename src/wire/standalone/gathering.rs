@@ -7,13 +7,13 @@
 //! Like a [merge](super::merges), it changes no batch, leaves the rest of a write alone, and stores nothing of
 //! its progress.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::Broker;
 use super::live_writes::{cost, step_bytes};
 use super::rows::Row;
 use crate::events::debug;
+use crate::sort::sorted_distinct;
 
 /// A larger batch is worth its gets.
 const MAX_BATCH_BYTES: u32 = 64 << 10;
@@ -32,10 +32,10 @@ struct Window {
 impl Window {
     /// Not if each write has only one partition, or each partition only one write.
     fn saves_gets(&self) -> bool {
-        let gets: BTreeSet<_> = self.rows.iter().map(|(id, batch)| (*id, batch.write)).collect();
-        let partitions: BTreeSet<_> = gets.iter().map(|(partition, _)| partition).collect();
+        let gets = sorted_distinct(self.rows.iter().map(|(id, batch)| (*id, batch.write)));
+        let partitions = gets.chunk_by(|a, b| a.0 == b.0).count();
         let writes = self.rows.chunk_by(|a, b| a.1.write == b.1.write).count();
-        gets.len() >= writes.max(partitions.len()) + MIN_SAVED_GETS
+        gets.len() >= writes.max(partitions) + MIN_SAVED_GETS
     }
 }
 

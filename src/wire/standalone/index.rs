@@ -8,6 +8,7 @@ use super::format::{Damage, ensure};
 use super::merges::MergedOffsets;
 use crate::codec::BatchHeader;
 use crate::log::LogConfig;
+use crate::sort::sort_by_key;
 use crate::time::Timestamp;
 use crate::wire::dispatch::{AvailableBytes, RecordSearch};
 
@@ -202,7 +203,7 @@ impl BatchIndex {
     pub(super) fn fill_holes(&mut self, rows: &[StoredBatch]) {
         let old = core::mem::take(self).batches.into_iter().map(|(row, _)| row);
         let mut all: Vec<_> = old.chain(rows.iter().copied()).collect();
-        all.sort_by_key(|row| row.base_offset);
+        sort_by_key(&mut all, |row| row.base_offset);
         for row in all {
             self.push(row);
         }

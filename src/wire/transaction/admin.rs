@@ -11,6 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::by_topic;
 use super::client::to_wire_id;
 use crate::error_code::ErrorCode;
+use crate::sort::sort;
 use crate::transaction::{ProducerKey, TransactionEntry, TransactionFilter, TransactionState};
 
 /// One transactional id's entry in a `DescribeTransactions` response, from the result of
@@ -83,7 +84,7 @@ impl<'m> ListFilters<'m> {
                 None => unknown_states.push(name.clone()),
             }
         }
-        unknown_states.sort_unstable();
+        sort(&mut unknown_states);
         unknown_states.dedup();
         let pattern = request.transactional_id_pattern.as_ref().map(StrBytes::as_str);
         Self {

@@ -22,6 +22,7 @@ use crate::broker::IsolationLevel;
 use crate::error_code::ErrorCode;
 use crate::fetch::{self, FetchContext, FetcherKind, PartitionRead};
 use crate::metadata::TopicView;
+use crate::sort::sort_by_key;
 use crate::time::Monotonic;
 use crate::topic::TopicName;
 use crate::wire::Preamble;
@@ -359,7 +360,7 @@ impl FetchExchange {
         }
         (self.record_bytes, self.next_index, self.pending_calls) = (0, 0, self.partitions.len());
         if self.sender == Sender::Consumer {
-            rejected.sort_by_key(|(_, error)| *error != ErrorCode::UnknownTopicId);
+            sort_by_key(&mut rejected, |(_, error)| *error != ErrorCode::UnknownTopicId);
         }
         for &(visited, error) in &rejected {
             // Kafka gives these an empty list of aborted transactions, and a failed read none.

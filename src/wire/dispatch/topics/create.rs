@@ -143,7 +143,9 @@ fn valid_configs(
         TopicConfig::new(pairs.clone(), |definition| host.default_config(definition))
             .map_err(|error| (error.code(), error.to_string()))?;
     }
-    Ok(pairs.map(|(name, value)| (name.into(), value.into())).collect())
+    let mut configs = BTreeMap::new();
+    configs.extend(pairs.map(|(name, value)| (name.into(), value.into())));
+    Ok(configs)
 }
 
 /// The partition count of a topic without a manual assignment.

@@ -8,6 +8,7 @@ use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicN
 
 use super::{TopicAdmin, distinct, duplicate_name};
 use crate::error_code::ErrorCode;
+use crate::sort::sorted_distinct;
 use crate::topic::TopicId;
 use crate::wire::dispatch::api_error::{ApiError, denied, message_field};
 use crate::wire::dispatch::{Context, Operation, Resource};
@@ -45,7 +46,7 @@ pub(super) fn respond(
     let topics = request.topics.iter().map(|it| (it.name.as_ref(), TopicId::from(it.topic_id)));
     let requested = distinct(names.chain(topics), |key| *key);
     let ids = requested.iter().filter_map(|&((name, id), _)| name.is_none().then_some(id));
-    let ids: BTreeSet<_> = ids.collect();
+    let ids = sorted_distinct(ids);
 
     // All topics are looked up before the first is deleted.
     let mut given_twice = BTreeSet::new();
@@ -60,7 +61,7 @@ pub(super) fn respond(
             (None, false) => resolve_id(host, &mut entry, &permissions),
             (Some(name), true) => resolve_name(host, name, &permissions).and_then(|id| {
                 entry.id = id;
-                if !ids.contains(&id) {
+                if ids.binary_search(&id).is_err() {
                     return Ok(());
                 }
                 given_twice.insert(id);

@@ -14,10 +14,10 @@ use kafka_protocol::messages::{
 
 use super::Context;
 use super::api_error::ApiError;
-use super::repeats::Repeats;
 use crate::error_code::ErrorCode;
 use crate::log::ConfigDefinition;
 use crate::topic::{TopicId, TopicName};
+use crate::wire::repeats::Repeats;
 
 pub(in crate::wire) use create::{
     MAX_NEW_PARTITIONS, METADATA_TOPIC, excessive_partitions, prohibited_topic,
@@ -122,8 +122,8 @@ pub trait TopicAdmin {
 
 /// The first entry with each key, in the order of the request, and whether it is repeated.
 fn distinct<T, K: Ord>(entries: impl IntoIterator<Item = T>, key: fn(&T) -> K) -> Vec<(T, bool)> {
-    let mut entries = entries.into_iter().map(|entry| (entry, false)).collect();
-    Repeats::<(T, bool)>::new().merge(
+    let mut entries: Vec<_> = entries.into_iter().map(|entry| (entry, false)).collect();
+    Repeats::new().merge(
         &mut entries,
         |one, other| key(&one.0).cmp(&key(&other.0)),
         |(_, is_repeated), _| *is_repeated = true,
