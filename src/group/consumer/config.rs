@@ -17,6 +17,10 @@ type ConsumerAssignor = NamedAssignor<SharedAssignor>;
 
 /// Which online migrations between the classic protocol and the consumer protocol (KIP-848) are
 /// allowed: Kafka's `group.consumer.migration.policy`.
+///
+/// A downgrade can repeat records, as it does in Kafka. The group's epoch becomes its generation, so
+/// a member that is still at an older epoch gets `ILLEGAL_GENERATION`, and cannot commit what it has
+/// consumed. Stop the last member of the consumer protocol only when the group is `Stable`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the values of Kafka's config")]
 #[doc(alias = "ConsumerGroupMigrationPolicy")]

@@ -43,6 +43,8 @@ def classic(report, broker, launcher, kind):
     check_balance(report, name, "a third takes half of it", group, (topic, 12))
 
     group.leave(second)
+    # librdkafka may hang if it is closed during a rebalance.
+    check_balance(report, name, "the third takes over when the second has left", group, (topic, 12))
     group.leave(third)
     check_empty(report, broker, name, 12)
     meanwhile = Batch(topic, 12, 2400, 1200, "meanwhile")

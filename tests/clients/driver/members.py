@@ -7,6 +7,7 @@ A member responds like a client of `client.py`, and executes other commands:
     match PATTERN                                consumes the topics that match; Java and confluent-kafka only
     grow TOPIC PARTITIONS                        gives the topic more partitions; Java and confluent-kafka only
     assignment                                   prints `assigned TOPIC PARTITION` for each partition that it has
+    state                                        prints `found STATE` for its group; Java and confluent-kafka only
     quit                                         leaves the group and ends
 """
 
@@ -86,6 +87,10 @@ class Group:
         assigned = [member.assignment() for member in self.members]
         counts = [len(partitions) for partitions in assigned]
         return sum(counts) == len(wanted) and set().union(*assigned) == wanted and max(counts) - min(counts) <= 1
+
+    def is_stable(self) -> bool:
+        """Whether the broker says so. In a consumer group, each member then has the group's epoch."""
+        return self.members[0].do("state") == [("STABLE",)]
 
     def all_read(self):
         """Whether every member has consumed something."""

@@ -4,6 +4,7 @@ from collections import Counter, defaultdict
 
 from client import Batch
 from groups import check_balance
+from members import Member
 
 PARTITIONS = 6
 MEMBERS = 3
@@ -26,6 +27,13 @@ def rolling(report, broker, launcher, kind):
         client.do("send", *written._replace(start=written.count, count=ROUND))
         written = written._replace(count=written.count + ROUND)
 
+    def leave(member: Member) -> None:
+        # Leaving during a rebalance can repeat records, with Kafka too. librdkafka then leaves before it commits, and
+        # may hang. And after a downgrade, a member with an older epoch gets ILLEGAL_GENERATION for its commit.
+        is_stable = group.until(lambda: group.is_stable() and group.is_balanced((topic, PARTITIONS)))
+        report.check(f"{name}: the group is stable before member {member.number} leaves", is_stable, group.describe())
+        group.leave(member)
+
     group = launcher.group(kind, topic, configs=SHORT_INTERVALS)
     for _ in range(MEMBERS):
         group.join(topic)
@@ -35,7 +43,7 @@ def rolling(report, broker, launcher, kind):
     for protocol in ("consumer", "classic"):
         group.protocol = protocol
         for number, member in enumerate(list(group.members), 1):
-            group.leave(member)
+            leave(member)
             for _ in range(ROUNDS_WITHOUT):
                 group.poll()
             group.join(topic)
@@ -47,7 +55,7 @@ def rolling(report, broker, launcher, kind):
     group.until(lambda: len(group.records) >= written.count)
     check_exactly_one_reader(report, name, group, written)
     for member in list(group.members):
-        group.leave(member)
+        leave(member)
     client.quit()
 
 

@@ -20,11 +20,13 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 public final class Member {
     private static final Duration POLL = Duration.ofMillis(5);
 
+    private final String group;
     private final String broker;
     private final boolean isClassic;
     private final KafkaConsumer<String, String> consumer;
 
     private Member(String group, String protocol, String broker, List<String> configs) {
+        this.group = group;
         this.broker = broker;
         this.isClassic = protocol.equals("classic");
         Map<String, Object> all = new HashMap<>(Map.of(
@@ -50,6 +52,7 @@ public final class Member {
                 }
             }
             case "grow" -> grow(words[1], Integer.parseInt(words[2]));
+            case "state" -> printState();
             default -> throw new IllegalArgumentException("unknown command " + words[0]);
         }
     }
@@ -77,6 +80,13 @@ public final class Member {
     private void grow(String topic, int partitions) throws Exception {
         try (Admin admin = Admin.create(Map.of("bootstrap.servers", broker))) {
             admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(partitions))).all().get();
+        }
+    }
+
+    private void printState() throws Exception {
+        try (Admin admin = Admin.create(Map.of("bootstrap.servers", broker))) {
+            var description = admin.describeConsumerGroups(List.of(group)).all().get().get(group);
+            System.out.println("found " + description.groupState().name());
         }
     }
 

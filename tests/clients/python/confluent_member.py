@@ -10,6 +10,7 @@ import member
 
 class Member:
     def __init__(self, group, protocol, broker, *configs):
+        self._group = group
         self._broker = {"bootstrap.servers": broker}
         self._consumer = Consumer(
             {
@@ -42,6 +43,10 @@ class Member:
         admin = AdminClient(self._broker)
         for future in admin.create_partitions([NewPartitions(topic, partitions)]).values():
             future.result(timeout=30)
+
+    def state(self) -> str:
+        admin = AdminClient(self._broker)
+        return admin.describe_consumer_groups([self._group])[self._group].result(timeout=30).state.name
 
     def close(self):
         self._consumer.close()

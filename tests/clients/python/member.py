@@ -29,6 +29,8 @@ def _execute(consumer, words):
                 print("assigned", topic, partition)
         case ["grow", topic, partitions]:
             consumer.grow(topic, int(partitions))
+        case ["state"]:
+            print("found", consumer.state())
         case _:
             raise ValueError(f"unknown command {words}")
 
