@@ -168,8 +168,10 @@ pub struct GroupCoordinator {
     /// Deleted topics that may still have committed offsets: the offset tombstones are not known to
     /// be committed, or the partition is being loaded.
     deleted_topics: Vec<ChangedTopic>,
-    /// The last write with offset tombstones for deleted topics.
+    /// The last write that may have tombstones for the offsets of deleted topics.
     last_topic_deletion: u64,
+    /// Whether a write was rolled back since the last retry for `deleted_topics`.
+    has_rolled_back: bool,
     /// Groups that are new or may have become empty, to be registered for offset expiration.
     emptied_groups: Vec<GroupKey>,
     next_expiration: Option<Deadline>,
@@ -197,6 +199,7 @@ impl GroupCoordinator {
             load_state: LoadState::default(),
             deleted_topics: Vec::new(),
             last_topic_deletion: 0,
+            has_rolled_back: false,
             emptied_groups: Vec::new(),
             next_expiration: None,
             expiration_cursor: None,

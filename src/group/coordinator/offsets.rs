@@ -231,8 +231,13 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         let ids: Vec<_> = topics.iter().map(|topic| (topic.name.as_str(), topic.id)).collect();
-        let is_in_flight = is_retry && self.runtime.journal.is_pending(self.last_topic_deletion);
-        if self.runtime.journal.delete_topics(&ids, !is_retry) || is_in_flight {
+        let journal = &mut self.runtime.journal;
+        // An uncommitted write may have deleted such offsets, and its rollback would restore them.
+        // If no write was rolled back since the last attempt, the later writes have found none.
+        let is_unchanged = is_retry && !core::mem::take(&mut self.has_rolled_back);
+        let last_write = if is_unchanged { self.last_topic_deletion } else { journal.last_write() };
+        let is_in_flight = !topics.is_empty() && journal.is_pending(last_write);
+        if journal.delete_topics(&ids, !is_retry) || is_in_flight {
             self.deleted_topics.extend_from_slice(topics);
             self.finish_operation(None, env);
             self.last_topic_deletion = self.runtime.journal.last_write();

@@ -107,6 +107,7 @@ impl GroupCoordinator {
         env: &GroupEnv<'_>,
     ) {
         self.per_type.streams.queue_topology_epoch_changes(rollback.undo.iter(), &self.groups);
+        self.has_rolled_back = true;
         let mut summaries = self.summarize_undo(&rollback.undo);
         for dropped in self.roll_back_all(rollback.undo).into_iter().rev() {
             let Some((key, group)) = self.groups.find_mut(&dropped.group) else { continue };

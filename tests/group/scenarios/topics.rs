@@ -1,5 +1,6 @@
 //! How changed and deleted topics affect a group's epoch and offsets.
 
+use super::classic_client::call_without_appending;
 use super::host::{GROUP, Host, REQUEST, join_heartbeat};
 use super::requests::offset;
 use kafka_coordination::group::offsets::{
@@ -9,7 +10,7 @@ use kafka_coordination::group::{
     ConsumerHeartbeat, GroupConfig, ResolvedExpressions, TopicExpression,
 };
 use kafka_coordination::group_record::GroupRecord;
-use kafka_coordination::{Monotonic, Timestamp, TopicId};
+use kafka_coordination::{ErrorCode, Monotonic, Timestamp, TopicId};
 
 #[test]
 fn a_group_keeps_its_epoch_until_a_new_regex_is_resolved() {
@@ -63,6 +64,29 @@ fn deleting_topics_of_the_same_name_deletes_the_offsets_of_each_topic_id() {
     store.delete_topics(&[("a", ids[0]), ("a", ids[1])], now, time);
     let remaining: Vec<_> = store.inspect().committed.iter().map(|it| it.partition).collect();
     assert_eq!(remaining, [2]);
+}
+
+#[test]
+fn offsets_of_a_deleted_topic_that_a_rollback_restores_are_deleted() {
+    for is_retry in [false, true] {
+        let mut host = Host::new(GroupConfig::default().with_retention_check_interval_ms(1_000));
+        let topic_id = host.create_topic("t", 1);
+        let offsets = [OffsetToCommit { topic_id, ..offset("t", 0) }, offset("a", 1)];
+        host.commit_offsets(GROUP, None, &offsets);
+        if is_retry {
+            host.writes_until_failure = 0;
+            host.delete_topic("t");
+            host.writes_until_failure = usize::MAX;
+        }
+        // The deletion of the topic, or its retry, finds no offset while this write is in flight.
+        let write =
+            call_without_appending(&mut host, |it, env| it.delete_groups(REQUEST, &[GROUP], env));
+        host.delete_topic("t");
+        host.advance(1_000);
+        host.call(|it, env| it.appended(write, Err(ErrorCode::NotEnoughReplicas), env));
+        host.advance(1_000);
+        assert_eq!(host.fetch_offsets(GROUP, None), Ok(vec![1]), "{is_retry}");
+    }
 }
 
 #[test]
