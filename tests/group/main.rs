@@ -37,6 +37,7 @@ mod mistakes;
 mod mixed_protocols;
 #[cfg(feature = "share")]
 mod peer_errors;
+mod reconcile;
 mod refresh;
 mod regex;
 mod reported_cases;

@@ -41,15 +41,15 @@ fn a_reused_hasher_gives_the_reference_hash_for_any_image() {
 }
 
 #[test]
-fn topic_hashes_in_any_order_give_the_reference_metadata_hash() {
+fn topic_hashes_in_any_order_and_with_repetitions_give_the_reference_metadata_hash() {
     for seed in seeds(50) {
         let mut choices = Choices::new(seed);
         let image = HostImage::random(&mut choices);
         let mut names = choices.some_of(&NAMES, 8);
-        let mut seen = BTreeSet::new();
-        names.retain(|&name| seen.insert(name));
         let hashes = names.iter().filter_map(|&name| Some((name, TopicHash::of(&image, name)?)));
         let hash = MetadataHash::of(hashes);
+        let mut seen = BTreeSet::new();
+        names.retain(|&name| seen.insert(name));
         assert_eq!(hash.as_i64(), reference::metadata_hash(&image, names), "seed {seed}");
     }
 }

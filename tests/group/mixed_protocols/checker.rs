@@ -20,7 +20,7 @@ const STATIC_LEAVE_EPOCH: i32 = -2;
 /// empty group needs no assignment (GN-14).
 pub(crate) fn check_state(
     coordinator: &mut GroupCoordinator,
-    image: &ClusterImage,
+    groups: &BTreeMap<String, Snapshot>,
     has_pending_writes: bool,
 ) {
     let inspect = coordinator.inspect();
@@ -31,9 +31,9 @@ pub(crate) fn check_state(
             has_pending_writes,
         );
     }
-    for id in inspect.consumer_groups() {
-        let group = inspect.consumer_group(&id, image).unwrap();
-        let members = inspect.consumer_members(&id);
+    for (id, group) in groups {
+        let Snapshot::Consumer(group, _) = group else { continue };
+        let members = inspect.consumer_members(id);
         let mut owned = Partitions::new();
         for member in &members {
             for partition in member.assignment.owned() {
@@ -62,8 +62,11 @@ fn check_member(member: &InspectedConsumerMember, assignment_epoch: i32, has_pen
         "GN-9: {member:?}"
     );
     assert!(has_expected_timers(member, has_pending_writes), "GN-10, GM-13: {member:?}");
+    // A static member takes over its predecessor's partitions at epoch 0. If that write is split, a
+    // load or a rollback can leave it there until the client joins again.
+    let max_epoch = if assignment.epoch == 0 { assignment_epoch } else { assignment.epoch.max(0) };
     for owned in assignment.owned() {
-        assert!(owned.epoch <= assignment.epoch.max(0), "GN-15: {member:?}");
+        assert!(owned.epoch <= max_epoch, "GN-15: {member:?}");
     }
     let has_join_or_sync_timer = member.join.is_some() || member.sync.is_some();
     assert!(!has_join_or_sync_timer || member.classic.is_some(), "GM-13: {member:?}");

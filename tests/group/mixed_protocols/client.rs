@@ -64,6 +64,8 @@ pub(crate) struct Client {
     pub(crate) coordinator_member_epoch: i32,
     pub(crate) previous_epoch: i32,
     pub(crate) subscription: usize,
+    /// The subscription when the client sent its last `ConsumerGroupHeartbeat`.
+    pub(crate) sent_subscription: usize,
     pub(crate) consumed: Partitions,
     /// The received assignment, until the client starts to consume it.
     pub(crate) pending_assignment: Option<Partitions>,
@@ -130,7 +132,8 @@ impl Client {
     ) {
         match response {
             Ok(response) => {
-                (self.epoch, self.sends_full_heartbeat) = (response.member_epoch, false);
+                self.epoch = response.member_epoch;
+                self.sends_full_heartbeat = self.sent_subscription != self.subscription;
                 if let Some(owned) = response.assignment {
                     self.pending_assignment =
                         Some(owned.iter().map(|owned| owned.partition).collect());

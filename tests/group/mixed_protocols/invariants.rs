@@ -70,8 +70,8 @@ fn policy() -> impl Strategy<Value = MigrationPolicy> {
     ]
 }
 
-fn run(operations: &[Op], fault: Fault, policy: MigrationPolicy, seed: u64) -> Simulation {
-    run_in(Simulation::new(fault, policy, &GROUPS, seed), operations)
+fn run(operations: &[Op], fault: Fault, policy: MigrationPolicy) -> Simulation {
+    run_in(Simulation::new(fault, policy, &GROUPS, 1), operations)
 }
 
 fn run_in(mut simulation: Simulation, operations: &[Op]) -> Simulation {
@@ -98,7 +98,7 @@ proptest! {
         operations in proptest::collection::vec(operation(0..CLIENTS), 1..150),
         policy in policy(),
     ) {
-        run(&operations, Fault::None, policy, 1);
+        run(&operations, Fault::None, policy);
     }
 
     /// GN-18: no integer overflows. A group at the maximum epoch rejects changes, so it need not
@@ -131,7 +131,11 @@ proptest! {
         operations in proptest::collection::vec(operation(0..CLIENTS), 1..150),
     ) {
         let policy = MigrationPolicy::Bidirectional;
-        let [one, other] = [1, 77].map(|seed| run(&operations, Fault::None, policy, seed));
+        let [one, other] = [1, 77].map(|seed| {
+            let mut simulation = Simulation::new(Fault::None, policy, &GROUPS, seed);
+            simulation.recorded_outputs = Some(Vec::new());
+            run_in(simulation, &operations)
+        });
         prop_assert_eq!(one.recorded_outputs, other.recorded_outputs);
     }
 }
@@ -207,7 +211,7 @@ fn invariants_hold_in_rare_cases() {
         &[Restart(6, 0), Converge, Converge, Converge, Leave(5), Subscribe(5, 4)],
     ];
     for operations in cases {
-        run(operations, Fault::None, MigrationPolicy::Bidirectional, 1);
+        run(operations, Fault::None, MigrationPolicy::Bidirectional);
     }
     // A load loses the second round of a cooperative rebalance, and the static member that had
     // revoked a partition restarts.
@@ -222,14 +226,15 @@ fn invariants_hold_in_rare_cases() {
         RollingRestart(254, 0, 2_342_134_086_493_914_899),
         Restart(5, 44),
     ];
-    run(&operations, Fault::None, MigrationPolicy::Upgrade, 1);
+    run(&operations, Fault::None, MigrationPolicy::Upgrade);
 }
 
 /// Tests the checker: each injected fault violates an invariant.
 #[test]
 fn injected_faults_are_detected() {
     let faults = [
-        (Fault::KeepsConsuming, "GN-8"),
+        (Fault::KeepsConsuming, "GN-20"),
+        (Fault::IgnoresRevocation, "GN-8"),
         (Fault::KeepsFailedWrite, "GN-3"),
         (Fault::FencesAfterLostResponse, "GN-12"),
         (Fault::PartialLoad, "GN-3"),
@@ -241,7 +246,7 @@ fn injected_faults_are_detected() {
         found.push((0..100).find_map(|_| {
             let operations = operations.new_tree(&mut runner).unwrap().current();
             let policy = MigrationPolicy::Bidirectional;
-            let run = AssertUnwindSafe(|| _ = run(&operations, fault, policy, 1));
+            let run = AssertUnwindSafe(|| _ = run(&operations, fault, policy));
             let panic = catch_unwind(run).err()?;
             Some(panic.downcast_ref::<String>().cloned().unwrap_or_default())
         }));

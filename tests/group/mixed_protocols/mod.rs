@@ -21,11 +21,14 @@
 //! - GN-13: a group is subscribed to exactly the topics that its members subscribe to, by name or
 //!   by regex.
 //! - GN-14: a group without members has no target assignment and no regexes.
-//! - GN-15: no partition of a member has an assignment epoch above the member epoch.
+//! - GN-15: no partition of a member has an assignment epoch above the member epoch, once the
+//!   member has joined.
 //! - GN-16: an instance id belongs to one member.
 //! - GN-17: the same sequence of calls gives the same responses and records.
 //! - GN-18: no integer overflows. A consumer group at the maximum epoch stays there.
 //! - GN-19: a static member never gets `UNRELEASED_INSTANCE_ID` for its own instance id.
+//! - GN-20: a member owns each partition that its client holds, until the client reports otherwise
+//!   or the member is removed. With GN-1, no other member gets the partition before that.
 //!
 //! Groups that migrate between the protocols:
 //!
@@ -51,14 +54,32 @@
 //! - GM-16: no response depends on the order of a hash table.
 //! - GM-17: a `SyncGroup` that repeats the protocol of its `JoinGroup` response never gets
 //!   `INCONSISTENT_GROUP_PROTOCOL`.
+//!
+//! The coordinator and a plain model, also if inputs arrive in the [`gaps`] of its processes:
+//!
+//! - GP-1: the offsets are those of the accepted requests whose records the log has or will get.
+//! - GP-2: a deleted topic has no offsets. After a failed write, the next expiration removes them.
+//! - GP-3: acknowledgements and reads show only what is below the high watermark.
+//! - GP-4: a consumer may commit what it consumes exactly while it is a member, and
+//!   `validate_offset_commit` predicts the result of each commit.
+//! - GP-5: exactly the empty groups can be deleted, and lose their old offsets. An offset that a
+//!   consumer group or a transaction needs does not expire, and a subscribed one is not deleted.
+//! - GP-6: a report that is late, early or repeated changes nothing.
+//! - GP-7: a load rejects all requests until its log is committed, and starts nothing.
+//! - GP-8: a group has the config that the host has set last.
+//! - GP-9: without faults, the members become exactly the running clients, and each consumes its
+//!   target assignment. That lasts for longer than any timeout.
 
 mod checker;
 mod client;
 mod downgrades;
 mod embedded_protocol;
+mod gaps;
 mod invariants;
+mod plain_offsets;
 mod simulation;
 mod snapshot;
 
+pub(crate) use gaps::run_case;
 pub(crate) use invariants::fraction_of_cases;
 pub(crate) use snapshot::{Record, compacted, replayed};

@@ -1,12 +1,13 @@
 //! Snapshots of live groups, and of groups replayed from a log.
 
+use crate::mixed_protocols::plain_offsets::{OffsetKey, OffsetMap};
 use kafka_coordination::TopicIdPartition;
 use kafka_coordination::group::{
     ClassicGroupState, ConsumerGroupDescription, GroupConfig, GroupCoordinator,
     InspectedClassicGroup, InspectedConsumerMember,
 };
 use kafka_coordination::metadata::ClusterImage;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 pub(crate) type Record = (Vec<u8>, Option<Vec<u8>>);
 
@@ -52,6 +53,10 @@ impl ClassicSnapshot {
         }
     }
 
+    const fn is_rebalancing(&self) -> bool {
+        !matches!(self.state, ClassicGroupState::Stable | ClassicGroupState::Empty)
+    }
+
     /// The state that the log persists for a group that is not rebalancing.
     fn stable_state(&self) -> impl PartialEq + std::fmt::Debug {
         let members = self.members.iter();
@@ -76,6 +81,12 @@ impl Snapshot {
         member.flat_map(|it| it.assignment.pending.iter()).any(|it| it.partition == *partition)
     }
 
+    /// Whether this is a classic group that need not have a record, if a commit has created it.
+    pub(crate) fn may_lack_record(&self, is_persisted: bool) -> bool {
+        let Self::Classic(group) = self else { return false };
+        group.generation == 0 || group.is_rebalancing() || !is_persisted
+    }
+
     /// Returns the group epoch or generation, and the member count.
     pub(crate) fn epoch_and_size(&self) -> (i32, usize) {
         match self {
@@ -86,13 +97,11 @@ impl Snapshot {
 
     /// Whether this group equals the replay of the log. The log has no record of a classic group's
     /// rebalance, and may lag behind after a failed write.
-    fn matches_replay(&self, log_replay: &Self, is_persisted: bool) -> bool {
+    pub(crate) fn matches_replay(&self, log_replay: &Self, is_persisted: bool) -> bool {
         match (self, log_replay) {
             (Self::Consumer(..), _) => self == log_replay,
             (Self::Classic(group), Self::Classic(log_replay)) => {
-                let is_stable_or_empty =
-                    matches!(group.state, ClassicGroupState::Stable | ClassicGroupState::Empty);
-                !is_stable_or_empty
+                group.is_rebalancing()
                     || !is_persisted
                     || group.stable_state() == log_replay.stable_state()
             }
@@ -136,13 +145,18 @@ pub(crate) fn deadlines(coordinator: &mut GroupCoordinator, id: &str) -> Vec<i64
     timers.into_iter().flatten().map(|at| at.as_millis()).collect()
 }
 
-/// The offsets by group, topic and partition, as they are once all transactions have committed.
-pub(crate) fn offsets(
-    coordinator: &mut GroupCoordinator,
-) -> BTreeMap<(Box<str>, Box<str>, i32), Vec<u8>> {
+/// The committed and the pending offsets.
+pub(crate) fn offsets(coordinator: &mut GroupCoordinator) -> OffsetMap {
     let offsets = coordinator.inspect().offsets();
-    let all = offsets.committed.into_iter().chain(offsets.staged.into_iter().map(|(_, it)| it));
-    all.map(|it| ((it.group_id, it.topic, it.partition), it.value)).collect()
+    let committed = offsets.committed.into_iter().map(|it| (false, it));
+    let all = committed.chain(offsets.staged.into_iter().map(|(_, it)| (true, it)));
+    all.map(|(is_pending, it)| {
+        // The value of the record begins with its version and the offset.
+        let offset = i64::from_be_bytes(it.value[2..10].try_into().unwrap());
+        let (group_id, topic, partition) = (it.group_id, it.topic, it.partition);
+        (OffsetKey { group_id, topic, partition, is_pending }, offset)
+    })
+    .collect()
 }
 
 /// Replays `log` into a new coordinator.
@@ -157,32 +171,19 @@ pub(crate) fn replayed<'a>(
     coordinator
 }
 
-/// GN-3, GM-9: groups equal the replay of the log.
-pub(crate) fn compare(
-    live: &BTreeMap<String, Snapshot>,
-    log_replay: &BTreeMap<String, Snapshot>,
-    maybe_unpersisted: &BTreeSet<String>,
-    log_description: &str,
-) {
-    for id in live.keys().chain(log_replay.keys()) {
-        let (live, log_replay) = (live.get(id), log_replay.get(id));
-        let is_same = match (live, log_replay) {
-            (Some(live), Some(log_replay)) => {
-                live.matches_replay(log_replay, !maybe_unpersisted.contains(id))
-            }
-            (live, log_replay) => live.is_none() == log_replay.is_none(),
-        };
-        assert!(
-            is_same,
-            "GN-3, GM-9: {id} and {log_description}\n  live   {live:?}\n  replay {log_replay:?}"
-        );
-    }
-}
-
 /// Returns `log` without some removable records, picked at random by `seed`. A record is removable
 /// if a later record has the same key or, with `drops_tombstones`, if it is a tombstone and the
 /// only remaining record of its key. Kafka keeps tombstones for a day.
-pub(crate) fn compacted(log: &[Record], mut seed: u64, drops_tombstones: bool) -> Vec<&Record> {
+pub(crate) fn compacted(log: &[Record], seed: u64, drops_tombstones: bool) -> Vec<&Record> {
+    compacted_offsets(log, seed, drops_tombstones).into_iter().map(|offset| &log[offset]).collect()
+}
+
+/// The log offsets of the records that `compacted` returns.
+pub(crate) fn compacted_offsets(
+    log: &[Record],
+    mut seed: u64,
+    drops_tombstones: bool,
+) -> Vec<usize> {
     let mut random_below_4 = || {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         seed >> 62
@@ -200,5 +201,5 @@ pub(crate) fn compacted(log: &[Record], mut seed: u64, drops_tombstones: bool) -
     kept.retain(|(_, (key, value))| {
         !drops_tombstones || value.is_some() || counts[&**key] > 1 || random_below_4() > 1
     });
-    kept.into_iter().map(|(_, record)| record).collect()
+    kept.into_iter().map(|(offset, _)| offset).collect()
 }

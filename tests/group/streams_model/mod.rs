@@ -29,6 +29,7 @@
 
 mod checker;
 mod client;
+mod gaps;
 mod invariants;
 mod simulation;
 mod topologies;

@@ -1,42 +1,123 @@
 //! Invariants whose check needs the log, the clock, or a client's request. `mixed_protocols/mod.rs`
 //! defines the labels GN-n and GM-n.
 
+use super::log::replay;
 use super::{GROUPS, REBALANCE_TIMEOUT_MS, SESSION_TIMEOUT_MS, Simulation, group_of};
 use crate::mixed_protocols::checker;
-use crate::mixed_protocols::client::read_assignment;
-use crate::mixed_protocols::snapshot::{Record, Snapshot, compare, deadlines, groups, offsets};
-use kafka_coordination::group::offsets::InspectOffsets;
-use kafka_coordination::group::{ClassicGroupError, GroupCoordinator, GroupResponse, GroupWrite};
+use crate::mixed_protocols::client::{RebalanceProtocol, read_assignment};
+use crate::mixed_protocols::snapshot::{Snapshot, deadlines, groups, offsets};
+use kafka_coordination::group::offsets::OffsetsAnswer;
+use kafka_coordination::group::{ClassicGroupError, GroupCoordinator, GroupFilter, GroupResponse};
+use kafka_coordination::{ErrorCode, Monotonic, RequestId};
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 
 impl Simulation {
-    fn has_pending_writes(&self) -> bool {
+    pub(super) fn has_pending_writes(&self) -> bool {
         self.in_flight.is_some() || self.high_watermark < self.log.len()
     }
 
     /// Checks the invariants that hold after every call. GN-3, GM-5: groups and offsets equal the
     /// replay of the log.
-    pub(super) fn check(&mut self, after: &BTreeMap<String, Snapshot>) {
+    pub(super) fn check(
+        &mut self,
+        before: &BTreeMap<String, Snapshot>,
+        after: &BTreeMap<String, Snapshot>,
+    ) {
         let has_pending_writes = self.has_pending_writes();
-        checker::check_state(&mut self.coordinator, &self.image, has_pending_writes);
-        checker::check_listing(&self.coordinator, &self.image);
-        checker::check_group_types(after, self.policy);
-        let mut log_replay = self.log_replay.clone();
-        let unappended_records: Vec<Record> = { self.in_flight.iter() }
-            .flat_map(GroupWrite::records)
-            .map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec)))
-            .chain(self.coordinator.inspect().gathered_records())
-            .collect();
-        for (key, value) in &unappended_records {
-            log_replay.replay(key, value.as_deref()).expect("the coordinator wrote it");
+        checker::check_state(&mut self.coordinator, after, has_pending_writes);
+        if before == after
+            && self.in_flight.is_none()
+            && self.compared_log_end == self.log.len()
+            && !self.is_rolling_back
+        {
+            // Neither side has changed since the last comparison.
+            return;
         }
-        compare(after, &groups(&mut log_replay, &self.image), &self.maybe_unpersisted, "its log");
+        self.compared_log_end = self.log.len();
+        checker::check_listing(&self.coordinator, &self.image);
+        // A group is not downgraded soon after the log has rejected an oversized write.
+        if !self.has_small_batches {
+            checker::check_group_types(after, self.policy);
+        }
+        let mut log_replay = self.log_replay.clone();
+        self.unappended().iter().for_each(|entry| replay(&mut log_replay, None, entry));
+        self.compare(after, &groups(&mut log_replay, &self.image), "its log");
         assert_eq!(
             offsets(&mut self.coordinator),
             offsets(&mut log_replay),
             "GN-3, GM-5: offsets and their log"
         );
+    }
+
+    /// GN-3, GM-9: groups equal the replay of the log.
+    pub(super) fn compare(
+        &self,
+        live: &BTreeMap<String, Snapshot>,
+        log_replay: &BTreeMap<String, Snapshot>,
+        log_description: &str,
+    ) {
+        for id in GROUPS {
+            let (live, log_replay) = (live.get(id), log_replay.get(id));
+            let is_persisted = !self.maybe_unpersisted.contains(id);
+            let is_same = match (live, log_replay) {
+                (Some(live), Some(log_replay)) => live.matches_replay(log_replay, is_persisted),
+                // A group without a record of its own outlives its last offset until it expires.
+                (Some(only), None) | (None, Some(only)) => {
+                    self.may_have_simple_groups && only.may_lack_record(is_persisted)
+                }
+                (None, None) => true,
+            };
+            assert!(
+                is_same,
+                "GN-3, GM-9: {id} and {log_description}\n  live   {live:?}\n  replay {log_replay:?}"
+            );
+        }
+    }
+
+    /// GN-20: the coordinator knows of each partition that a member of the consumer protocol holds.
+    pub(super) fn check_ownership(&self) {
+        for (client_index, client) in self.clients.iter().enumerate() {
+            if client.rebalance_protocol == RebalanceProtocol::Consumer
+                && let Some(Snapshot::Consumer(_, members)) =
+                    self.groups.get(group_of(client_index))
+                && let Some(member) = members.iter().find(|it| *it.member_id == *client.member_id)
+            {
+                let is_owned = |held| member.assignment.owned().any(|it| it.partition == held);
+                let is_known = client.held_partitions().copied().all(is_owned);
+                assert!(is_known, "GN-20: {client:?}\n{member:?}");
+            }
+        }
+    }
+
+    /// GP-7: a coordinator that is loading rejects each request at once, and starts nothing.
+    pub(super) fn check_loading(&self, responses: &[(RequestId, GroupResponse)]) {
+        let loading = ErrorCode::CoordinatorLoadInProgress;
+        assert_eq!(self.coordinator.list(&GroupFilter::default()).err(), Some(loading), "GP-7");
+        assert_eq!((&self.in_flight, self.coordinator.next_deadline()), (&None, None), "GP-7");
+        assert_eq!(responses.len(), self.sent_requests.len(), "GP-7: {responses:?}");
+        for (_, response) in responses {
+            let code = match response {
+                GroupResponse::JoinGroup(it) => it.result.expect_err("GP-7").code(),
+                GroupResponse::SyncGroup(Err(error))
+                | GroupResponse::Heartbeat(Err(error))
+                | GroupResponse::LeaveGroup(Err(error)) => error.code(),
+                GroupResponse::ConsumerGroupHeartbeat(Err(error)) => error.code(),
+                GroupResponse::DeleteGroups(groups) => groups[0].1.expect_err("GP-7").code(),
+                GroupResponse::Offsets(
+                    OffsetsAnswer::Commit(Err(error))
+                    | OffsetsAnswer::Fetch(Err(error))
+                    | OffsetsAnswer::Delete(Err(error)),
+                ) => error.code(),
+                // These responses have the codes with which their senders retry.
+                GroupResponse::Offsets(OffsetsAnswer::EndTransaction(Err(
+                    ErrorCode::NotLeaderOrFollower,
+                )))
+                | GroupResponse::Heartbeat(Ok(())) => continue,
+                _ => panic!("GP-7: {response:?}"),
+            };
+            assert_eq!(code, loading, "GP-7: {response:?}");
+        }
     }
 
     /// GN-4, GM-10: after a failed write, consumer groups equal the replay of the log and their
@@ -47,6 +128,10 @@ impl Simulation {
         for id in GROUPS {
             let [live, log_replay] = [after, &log_replay].map(|it| it.get(id).filter(is_consumer));
             assert_eq!(live, log_replay, "GN-3, GN-4, GM-10: {id} after a failed write");
+            let next = self.coordinator.next_deadline().map(Monotonic::as_millis);
+            for at in deadlines(&mut self.coordinator, id) {
+                assert!(next.is_some_and(|next| next <= at), "GN-4, GM-10: a timer is not queued");
+            }
             for member in self.coordinator.inspect().consumer_members(id) {
                 assert!(
                     checker::has_expected_timers(&member, self.has_pending_writes()),
@@ -56,12 +141,11 @@ impl Simulation {
         }
     }
 
-    /// Checks that a migration does not change offsets (GM-5), and restarts all timeouts (GM-12).
+    /// Checks that a migration restarts all timeouts (GM-12).
     pub(super) fn check_migrations(
         &mut self,
         before: &BTreeMap<String, Snapshot>,
         after: &BTreeMap<String, Snapshot>,
-        offsets_before: &InspectOffsets,
     ) {
         for id in GROUPS {
             let Some((before, after)) = before.get(id).zip(after.get(id)) else { continue };
@@ -69,9 +153,6 @@ impl Simulation {
                 continue;
             }
             self.last_request_pre_migration = self.request_count;
-            let offsets_after = self.coordinator.inspect().offsets();
-            assert_eq!(offsets_after.committed, offsets_before.committed, "GM-5: {id}");
-            assert_eq!(offsets_after.staged, offsets_before.staged, "GM-5: {id}");
             if before.epoch_and_size().1 > 0 {
                 let restarted_deadlines = [SESSION_TIMEOUT_MS, REBALANCE_TIMEOUT_MS]
                     .map(|ms| self.now.saturating_add(ms.into()));
@@ -89,15 +170,14 @@ impl Simulation {
     /// Handles the earliest deadline. GM-12: unless a write is pending, a non-empty group changes
     /// only if one of its current timers is due.
     pub(super) fn handle_timeout(&mut self) {
-        let mut without_due_timers = groups(&mut self.coordinator, &self.image);
+        let mut without_due_timers = (*self.groups).clone();
         without_due_timers.retain(|id, group| {
             let is_due = deadlines(&mut self.coordinator, id).iter().any(|&at| at <= self.now);
             !is_due && !self.has_pending_writes() && group.epoch_and_size().1 > 0
         });
         self.call(GroupCoordinator::handle_timeout);
-        let after = groups(&mut self.coordinator, &self.image);
         for (id, before) in &without_due_timers {
-            assert_eq!(after.get(id), Some(before), "GM-12: no timer of {id} was due");
+            assert_eq!(self.groups.get(id), Some(before), "GM-12: no timer of {id} was due");
         }
     }
 

@@ -1,30 +1,110 @@
 //! Checks that groups converge to their target assignments after a period without faults.
 //! `GN-n` and `GM-n` are the invariants that the docs of `mixed_protocols` list.
 
-use super::{CLIENTS, Simulation, group_of};
+use super::{CLIENTS, SESSION_TIMEOUT_MS, Simulation, group_of};
 use crate::mixed_protocols::checker;
 use crate::mixed_protocols::client::Client;
-use crate::mixed_protocols::snapshot::{Snapshot, groups};
+use crate::mixed_protocols::snapshot::Snapshot;
 use kafka_coordination::group::offsets::OffsetsAnswer;
-use kafka_coordination::group::{GroupEnv, GroupOutput, GroupResponse, MigrationPolicy};
-use kafka_coordination::{
-    ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicIdPartition,
+use kafka_coordination::group::{
+    ClassicGroupState, ConsumerGroupState, GroupOutput, GroupResponse, MigrationPolicy,
 };
+use kafka_coordination::{ErrorCode, RequestId, TopicIdPartition};
 
 impl Simulation {
     /// Runs all clients for `rounds` rounds without faults.
     pub(crate) fn stabilize(&mut self, rounds: usize) {
         for _ in 0..rounds {
-            for client_index in 0..CLIENTS {
-                self.send_next_request(client_index);
-                self.commit_all_writes();
-                while !self.regex_resolutions.is_empty() {
-                    self.resolve_regexes(true);
-                    self.commit_all_writes();
-                }
-            }
-            self.advance(1_500);
+            self.round(1_500);
         }
+    }
+
+    /// Each client sends a request without faults, and then time passes.
+    fn round(&mut self, ms: i64) {
+        for client_index in 0..CLIENTS {
+            self.send_and_flush(client_index);
+            while !self.regex_resolutions.is_empty() {
+                self.resolve_regexes(true);
+                self.commit_all_writes();
+            }
+        }
+        self.advance(ms);
+    }
+
+    /// The clients that are members of a group.
+    fn members(&self, id: &str) -> Vec<&Client> {
+        let group = self.groups.get(id);
+        let clients = self.clients.iter().enumerate().filter(|(index, _)| group_of(*index) == id);
+        let is_member = |client: &&Client| group.is_some_and(|it| it.has_member(&client.member_id));
+        clients.map(|(_, client)| client).filter(is_member).collect()
+    }
+
+    fn has_subscriber(&self, members: &[&Client], topic: &str) -> bool {
+        members.iter().any(|it| it.topics(&self.image).iter().any(|name| name == topic))
+    }
+
+    /// A subscribed partition without exactly one consumer, or another partition with a consumer.
+    fn misassigned_partition(&self, members: &[&Client]) -> Option<TopicIdPartition> {
+        self.image.topics().find_map(|topic| {
+            let expected = usize::from(self.has_subscriber(members, topic.name()));
+            (0..topic.partition_count()).map(|it| TopicIdPartition::new(topic.id(), it)).find(
+                |it| {
+                    members.iter().filter(|client| client.consumed.contains(it)).count() != expected
+                },
+            )
+        })
+    }
+
+    /// Whether a group is what its clients and the topics alone determine.
+    fn matches_plain_model(&self, id: &str) -> bool {
+        let members = self.members(id);
+        let running = (0..CLIENTS)
+            .filter(|&index| group_of(index) == id && !self.clients[index].has_left_permanently);
+        // Other policies keep out the clients of one protocol.
+        let is_complete =
+            self.policy != MigrationPolicy::Bidirectional || members.len() == running.count();
+        let Some(group) = self.groups.get(id).filter(|it| it.epoch_and_size().1 > 0) else {
+            return is_complete;
+        };
+        let is_stable = match group {
+            Snapshot::Classic(group) => group.state == ClassicGroupState::Stable,
+            Snapshot::Consumer(group, _) => {
+                group.state == ConsumerGroupState::Stable
+                    && group.members.iter().all(|member| {
+                        let client = members.iter().find(|it| *it.member_id == *member.member_id);
+                        client.is_some_and(|it| it.consumed.iter().eq(&member.target))
+                    })
+            }
+        };
+        is_complete
+            && is_stable
+            && group.epoch_and_size().1 == members.len()
+            && self.misassigned_partition(&members).is_none()
+    }
+
+    /// GP-9: runs the clients without faults until the groups have matched the plain model for a
+    /// whole session timeout. Unlike in `converge`, a stopped client stays away: the rebalance for
+    /// it would hide that an earlier one was missed.
+    pub(crate) fn settle(&mut self) {
+        self.clients
+            .iter_mut()
+            .for_each(|client| client.has_left_permanently |= !client.is_running);
+        self.finish_load();
+        let (start, mut since) = (self.now, self.now);
+        while self.now - since <= SESSION_TIMEOUT_MS.into() {
+            assert!(self.now - start < 90_000, "GP-9: {:?}\n{:?}", self.groups, self.clients);
+            let matches = |it: &Self| it.active_groups.iter().all(|id| it.matches_plain_model(id));
+            let has_matched = matches(self);
+            // A client must send two requests within its rebalance timeout.
+            self.round(if has_matched { 4_100 } else { 2_000 });
+            if !has_matched || !matches(self) {
+                since = self.now;
+            }
+        }
+        self.commit_all_writes();
+        self.check_offsets();
+        self.expire_offsets();
+        self.check_offsets();
     }
 
     /// Runs all clients without faults, and checks the stable groups: each partition is consumed
@@ -37,17 +117,11 @@ impl Simulation {
             client.sends_full_heartbeat = true;
         }
         self.stabilize(30);
-        checker::check_log(&self.log);
-        let groups = groups(&mut self.coordinator, &self.image);
+        checker::check_log(&self.records());
+        self.check_offsets();
+        let groups = &self.groups;
         for &id in self.active_groups {
-            let members: Vec<&Client> = { self.clients.iter().enumerate() }
-                .filter(|(client_index, client)| {
-                    let group = groups.get(id);
-                    group_of(*client_index) == id
-                        && group.is_some_and(|it| it.has_member(&client.member_id))
-                })
-                .map(|(_, client)| client)
-                .collect();
+            let members = self.members(id);
             let can_all_clients_join = self.policy == MigrationPolicy::Bidirectional
                 && !self.clients.iter().any(|client| client.has_left_permanently);
             assert!(
@@ -55,31 +129,18 @@ impl Simulation {
                 "GM-2: {id} has {members:?}: {:?}",
                 groups.get(id)
             );
-            for topic in self.image.topics() {
-                let name = topic.name().to_owned();
-                let has_subscriber =
-                    members.iter().any(|it| it.topics(&self.image).contains(&name));
-                if let Some(Snapshot::Consumer(group, _)) = groups.get(id) {
+            if let Some(Snapshot::Consumer(group, _)) = groups.get(id) {
+                for name in self.image.topics().map(|topic| topic.name()) {
+                    let has_subscriber = self.has_subscriber(&members, name);
                     assert_eq!(
-                        self.is_subscribed(id, &name),
+                        self.is_subscribed(id, name),
                         has_subscriber,
                         "GN-13: {name} {group:?}"
                     );
                 }
-                for partition in 0..topic.partition_count() {
-                    let partition = TopicIdPartition::new(topic.id(), partition);
-                    let consumers = members
-                        .iter()
-                        .filter(|client| client.consumed.contains(&partition))
-                        .count();
-                    assert_eq!(
-                        consumers,
-                        usize::from(has_subscriber),
-                        "GN-2, GM-2: {id} {name} {partition:?}\n{members:#?}\n{:?}",
-                        groups.get(id)
-                    );
-                }
             }
+            let misassigned = self.misassigned_partition(&members);
+            assert_eq!(misassigned, None, "GN-2, GM-2: {id}\n{members:#?}\n{:?}", groups.get(id));
         }
         let records = self.log.len();
         self.stabilize(1);
@@ -89,14 +150,8 @@ impl Simulation {
 
     /// Whether `OffsetDelete` for the topic fails with `GROUP_SUBSCRIBED_TO_TOPIC`.
     fn is_subscribed(&self, id: &str, topic: &str) -> bool {
-        let env = &mut GroupEnv {
-            now: Monotonic::from_millis(self.now),
-            time: Timestamp::from_millis(self.now),
-            image: &self.image,
-            random: &mut SeededRandom::new(0),
-        };
         let mut coordinator = self.coordinator.clone();
-        coordinator.delete_offsets(RequestId(0), id, &[(topic, 0)], env);
+        self.with_env(|env| coordinator.delete_offsets(RequestId(0), id, &[(topic, 0)], env));
         match coordinator.poll() {
             // The deletion was accepted: this write is the offset's tombstone.
             Some(GroupOutput::Append(_)) => false,

@@ -5,24 +5,34 @@
 
 mod checks;
 mod convergence;
+mod gap;
+mod log;
+mod metadata;
+mod offsets;
 mod requests;
+mod responses;
 
 use crate::late_writes::WriteHistory;
 use crate::mixed_protocols::checker;
-use crate::mixed_protocols::client::{Client, RebalanceProtocol, SUBSCRIPTIONS, matching_topics};
-use crate::mixed_protocols::snapshot::{
-    Record, Snapshot, compacted, compare, groups, offsets, replayed,
-};
+use crate::mixed_protocols::client::{Client, RebalanceProtocol, SUBSCRIPTIONS};
+use crate::mixed_protocols::plain_offsets::PlainOffsets;
+use crate::mixed_protocols::snapshot::{Snapshot, groups};
 use kafka_coordination::group::{
-    ClassicGroupError, ConsumerGroupError, GroupConfig, GroupCoordinator, GroupEnv, GroupOutput,
-    GroupResponse, GroupWrite, MigrationPolicy, ResolvedExpressions,
+    GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse, GroupWrite,
+    GroupWriteKind, MigrationPolicy,
 };
 use kafka_coordination::group_record::{
     ConsumerGroupMetadataValue, ConsumerGroupTargetAssignmentMetadataValue, GroupRecord,
 };
-use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage};
-use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, Timestamp, TopicId};
+use kafka_coordination::metadata::{ClusterImage, MetadataImage};
+use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId};
+use log::{Entry, Load};
+use metadata::Resolution;
+use offsets::DeletedTopic;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+
+pub(crate) use gap::Gap;
 
 /// A bug that is injected on purpose, and that the checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +41,8 @@ pub(crate) enum Fault {
     /// A member acknowledges a revocation and keeps consuming, as if its partitions were reassigned
     /// too early.
     KeepsConsuming,
+    /// A classic member keeps the partitions that its new assignment lacks.
+    IgnoresRevocation,
     /// A failed write is reported as appended.
     KeepsFailedWrite,
     /// A member is fenced although only responses were lost.
@@ -57,9 +69,18 @@ pub(crate) enum Op {
     /// that occur during the restart.
     RollingRestart(u8, u8, u64),
     Subscribe(u8, u8),
-    /// A client commits an offset, in a transaction or not. A transaction stays open until the next
-    /// load, which finds it committed.
+    /// An administrator removes a client's member.
+    RemoveMember(u8),
+    /// A client commits offsets, in a transaction or not.
     CommitOffset(u8, bool),
+    /// A client that is no member commits an offset for a group, in a transaction or not.
+    CommitWithoutMember(u8, bool),
+    /// The transaction commits or aborts.
+    EndTransaction(bool),
+    /// An administrator deletes an offset of a group.
+    DeleteOffset(u8),
+    /// A client fetches the offsets of a group, and describes the group.
+    Read(u8),
     /// A request that no client should send.
     InvalidRequest(u8, u8),
     /// Time passes, and each timer fires when it is due.
@@ -72,15 +93,35 @@ pub(crate) enum Op {
     WriteFails(u8),
     /// The high watermark advances to the log end offset.
     AdvanceHighWatermark,
+    /// The high watermark advances by one write.
+    CommitOldestWrite,
+    /// All pending writes are appended and committed.
+    Flush,
+    /// The host makes reports that are late, early or repeated.
+    RepeatReports,
     /// The resolution of regexes succeeds or fails.
     ResolveRegexes(bool),
+    /// The result of a resolution that a previous coordinator has requested arrives for a group.
+    ResolveLate(u8, bool),
+    /// The host sets or removes the config overrides of all groups.
+    Configure(bool),
+    /// A topic is deleted, if it exists.
+    DeleteTopic(u8),
     /// A topic is created, gets another partition, or is deleted.
     ChangeTopic(u8),
     /// Another broker loads the log. The value selects the records that compaction has removed; 0
     /// removes none.
     Failover(u64),
+    /// Like `Failover`, but the new coordinator has replayed nothing yet.
+    BeginLoad(u64),
+    /// The load replays this percentage of the remaining records.
+    ContinueLoad(u8),
+    /// The load replays the remaining records, and calls `loaded_at`.
+    EndReplay,
     DeleteGroup(u8),
     ExpireOffsets,
+    /// Like `ExpireOffsets`, after the retention of all offsets.
+    ExpireOldOffsets,
     /// All clients send requests for several rounds, without faults.
     Converge,
 }
@@ -94,7 +135,6 @@ const PROTOCOLS: [RebalanceProtocol; 4] = [
     RebalanceProtocol::Cooperative,
 ];
 const JOIN_VERSIONS: [i16; CLIENTS] = [9, 8, 9, 3, 9, 9, 5];
-const TOPIC_NAMES: [&str; 3] = ["a", "ab", "b"];
 const SESSION_TIMEOUT_MS: i32 = 12_000;
 const REBALANCE_TIMEOUT_MS: i32 = 9_000;
 const COMMIT_TIMEOUT_MS: i64 = 5_000;
@@ -109,16 +149,24 @@ fn instance_of(client: usize) -> Option<&'static str> {
     [Some("i0"), Some("i1"), None, None, None, Some("i0"), None][client]
 }
 
+#[derive(Clone)]
 pub(crate) struct Simulation {
     config: GroupConfig,
     policy: MigrationPolicy,
     fault: Fault,
     coordinator: GroupCoordinator,
+    /// The groups after the last call that checked them.
+    groups: Rc<BTreeMap<String, Snapshot>>,
+    load: Option<Load>,
+    has_overrides: bool,
+    has_small_batches: bool,
     image: ClusterImage,
     last_topic_id: u128,
     now: i64,
     clock_skew_ms: i64,
-    log: Vec<Record>,
+    log: Vec<Entry>,
+    /// The length of the log when the groups were last compared with it.
+    compared_log_end: usize,
     /// The end offsets of the writes that are not committed yet.
     uncommitted_end_offsets: Vec<usize>,
     high_watermark: usize,
@@ -130,9 +178,18 @@ pub(crate) struct Simulation {
     writes_pending_since: Option<i64>,
     /// Whether the current call rolls back a failed write.
     is_rolling_back: bool,
+    /// The number of the call that reported the last append, if that append failed.
+    last_rollback: Option<u64>,
+    pub(crate) call_count: u64,
     /// Classic groups whose last record may differ from their live state.
     maybe_unpersisted: BTreeSet<String>,
-    regex_resolutions: VecDeque<(Box<str>, Vec<Box<str>>, i64, Timestamp)>,
+    /// Whether a group may exist only because of offsets, so that it has no record of its own.
+    may_have_simple_groups: bool,
+    plain_offsets: PlainOffsets,
+    /// The topic id of each commit, by topic name and offset.
+    committed_topic_ids: BTreeMap<(Box<str>, i64), TopicId>,
+    deleted_topics: Vec<DeletedTopic>,
+    regex_resolutions: VecDeque<Resolution>,
     clients: Vec<Client>,
     /// The groups that have clients.
     active_groups: &'static [&'static str],
@@ -143,8 +200,8 @@ pub(crate) struct Simulation {
     /// The request count at the last upgrade or downgrade of a group.
     last_request_pre_migration: u64,
     client_start_count: u32,
-    /// All responses and appended records.
-    pub(crate) recorded_outputs: Vec<String>,
+    /// All responses and appended records, if recording is enabled.
+    pub(crate) recorded_outputs: Option<Vec<String>>,
 }
 
 impl Simulation {
@@ -163,6 +220,10 @@ impl Simulation {
         let mut simulation = Self {
             coordinator: GroupCoordinator::new(config.clone()),
             log_replay: GroupCoordinator::new(config.clone()),
+            groups: Rc::default(),
+            load: None,
+            has_overrides: false,
+            has_small_batches: false,
             config,
             policy,
             fault,
@@ -171,13 +232,20 @@ impl Simulation {
             now: 1_000_000,
             clock_skew_ms: 0,
             log: Vec::new(),
+            compared_log_end: 0,
             uncommitted_end_offsets: Vec::new(),
             high_watermark: 0,
             in_flight: None,
             writes: WriteHistory::default(),
             writes_pending_since: None,
             is_rolling_back: false,
+            last_rollback: None,
+            call_count: 0,
             maybe_unpersisted: BTreeSet::new(),
+            may_have_simple_groups: false,
+            plain_offsets: PlainOffsets::default(),
+            committed_topic_ids: BTreeMap::new(),
+            deleted_topics: Vec::new(),
             regex_resolutions: VecDeque::new(),
             clients: (0..CLIENTS)
                 .map(|i| Client { rebalance_protocol: PROTOCOLS[i % 4], ..Client::default() })
@@ -188,13 +256,21 @@ impl Simulation {
             request_count: 0,
             last_request_pre_migration: 0,
             client_start_count: 0,
-            recorded_outputs: Vec::new(),
+            recorded_outputs: None,
         };
         simulation.call(|it, env| it.loaded_at(0, 0, env));
         for topic in 0..3 {
             simulation.change_topic(topic);
         }
         simulation
+    }
+
+    /// Restarts the coordinator with batches that are too small for a migration, and that few
+    /// operations can share. The log still accepts larger ones.
+    pub(crate) fn restart_with_small_batches(&mut self) {
+        self.config = self.config.clone().with_batch_max_bytes(350);
+        self.has_small_batches = true;
+        self.fail_over(0);
     }
 
     /// Restarts the coordinator at time `now`, with empty consumer groups at `epoch`.
@@ -213,22 +289,35 @@ impl Simulation {
                 let (mut key, mut value) = (Vec::new(), Vec::new());
                 record.encode_key(&mut key).unwrap();
                 record.encode_value(&mut value).unwrap();
-                self.log.push((key, Some(value)));
+                self.log.push((GroupWriteKind::Plain, (key, Some(value))));
             }
         }
         (self.now, self.high_watermark) = (now, self.log.len());
         self.fail_over(0);
     }
 
-    /// Calls the coordinator, executes its effects, and checks the resulting groups.
-    fn call(&mut self, operation: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
-        let before = groups(&mut self.coordinator, &self.image);
-        let offsets = self.coordinator.inspect().offsets();
-        let waiting: Vec<_> =
-            self.coordinator.inspect().waiting_responses().map(|it| it.0).collect();
+    fn with_env(&self, call: impl FnOnce(&mut GroupEnv<'_>)) {
+        call(&mut GroupEnv {
+            now: Monotonic::from_millis(self.now),
+            time: self.wall_time(),
+            image: &self.image,
+            random: &mut SeededRandom::new(self.request_count),
+        });
+    }
+
+    const fn wall_time(&self) -> Timestamp {
+        Timestamp::from_millis(self.now.saturating_add(self.clock_skew_ms))
+    }
+
+    /// Calls the coordinator and executes its effects. Returns the responses.
+    fn execute(
+        &mut self,
+        operation: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
+    ) -> Vec<(RequestId, GroupResponse)> {
+        self.call_count += 1;
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
-            time: Timestamp::from_millis(self.now.saturating_add(self.clock_skew_ms)),
+            time: self.wall_time(),
             image: &self.image,
             random: &mut SeededRandom::new(self.request_count),
         };
@@ -242,26 +331,56 @@ impl Simulation {
                     self.in_flight = Some(write);
                     self.writes_pending_since.get_or_insert(self.now);
                 }
-                GroupOutput::Respond { request, response } => responses.push((request.0, response)),
-                GroupOutput::ResolveRegexes { group_id: group, regexes, .. } => {
-                    self.regex_resolutions.push_back((
-                        group,
-                        regexes,
-                        self.image.offset(),
-                        env.time,
-                    ));
+                GroupOutput::Respond { request, response } => responses.push((request, response)),
+                GroupOutput::ResolveRegexes { group_id, regexes, .. } => {
+                    self.regex_resolutions.push_back(self.look_up(group_id, regexes));
                 }
                 other => panic!("{other:?}"),
             }
         }
-        let after = groups(&mut self.coordinator, &self.image);
+        responses
+    }
+
+    /// Like `execute`, but also checks the resulting groups, and delivers the responses.
+    fn call(&mut self, operation: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
+        let waiting: Vec<_> =
+            self.coordinator.inspect().waiting_responses().map(|it| it.0).collect();
+        let responses = self.execute(operation);
+        self.finish_call(responses, &waiting);
+    }
+
+    /// Like `call`, for a request that no rebalance holds up. Returns the response that the request
+    /// has got, or will get if its write is committed.
+    fn request(
+        &mut self,
+        request: RequestId,
+        operation: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
+    ) -> GroupResponse {
+        let responses = self.execute(operation);
+        let inspect = self.coordinator.inspect();
+        let sent = responses.iter().map(|(request, response)| (*request, response));
+        let found = sent.chain(inspect.waiting_responses()).find(|it| it.0 == request);
+        let response = found.expect("GM-11: a response").1.clone();
+        self.finish_call(responses, &[]);
+        response
+    }
+
+    /// `waiting` has the requests whose responses were deferred before the call.
+    fn finish_call(&mut self, responses: Vec<(RequestId, GroupResponse)>, waiting: &[RequestId]) {
+        self.load.take_if(|load| load.is_reported && self.high_watermark == self.log.len());
+        if self.load.is_some() {
+            self.check_loading(&responses);
+            return self.deliver(responses, waiting, &BTreeMap::new());
+        }
+        let after = Rc::new(groups(&mut self.coordinator, &self.image));
+        let before = std::mem::replace(&mut self.groups, Rc::clone(&after));
         if self.is_rolling_back {
             self.check_rollback(&after);
         } else {
             checker::check_transition(&before, &after);
-            self.check_migrations(&before, &after, &offsets);
+            self.check_migrations(&before, &after);
         }
-        self.check(&after);
+        self.check(&before, &after);
         self.mark_zombies(&before, &after);
         for id in GROUPS {
             if let Some(Snapshot::Consumer(group, _)) = after.get(id)
@@ -270,138 +389,13 @@ impl Simulation {
                 self.assignment_offset.insert(id, Some(self.image.offset()));
             }
         }
-        for (request, response) in responses {
-            self.recorded_outputs.push(format!("{request} {response:?}"));
-            let client = self.sent_requests.remove(&request).expect("GM-11: exactly one response");
-            if self.clients[client].in_flight_request == Some(request) {
-                self.clients[client].in_flight_request = None;
-                let was_deferred = waiting.iter().any(|it| it.0 == request);
-                self.check_response(client, request, &response, was_deferred);
-                self.handle_response(client, response, &after);
-            }
-        }
-    }
-
-    /// A client is a zombie if its group has removed it, or has begun a generation without it.
-    fn mark_zombies(
-        &mut self,
-        before: &BTreeMap<String, Snapshot>,
-        after: &BTreeMap<String, Snapshot>,
-    ) {
-        for (client_index, client) in
-            self.clients.iter_mut().enumerate().filter(|(_, it)| it.epoch > 0)
-        {
-            let id = group_of(client_index);
-            let is_member = after.get(id).is_some_and(|group| group.has_member(&client.member_id));
-            let missed_generation = match (before.get(id), after.get(id)) {
-                (Some(Snapshot::Classic(before)), Some(Snapshot::Classic(after))) => {
-                    let member = before.members.get(&client.member_id);
-                    after.generation != before.generation
-                        && member.is_some_and(|member| !member.awaits_join)
-                        && client.in_flight_request.is_none()
-                }
-                _ => false,
-            };
-            client.is_zombie |= !is_member || missed_generation;
-            if let Some(Snapshot::Consumer(_, members)) = after.get(id)
-                && let Some(member) = members.iter().find(|it| *it.member_id == *client.member_id)
-                && member.assignment.epoch != client.coordinator_member_epoch
-            {
-                client.previous_epoch = client.coordinator_member_epoch;
-                client.coordinator_member_epoch = member.assignment.epoch;
-            }
-        }
-    }
-
-    fn handle_response(
-        &mut self,
-        client_index: usize,
-        response: GroupResponse,
-        groups: &BTreeMap<String, Snapshot>,
-    ) {
-        let client = &mut self.clients[client_index];
-        match response {
-            GroupResponse::ConsumerGroupHeartbeat(mut response) => {
-                let has_lost_response = client.sends_full_heartbeat && client.epoch > 0;
-                if self.fault == Fault::FencesAfterLostResponse
-                    && has_lost_response
-                    && response.is_ok()
-                {
-                    response =
-                        Err(ConsumerGroupError::Epoch { received: client.epoch, current: 0 });
-                }
-                let is_fenced = matches!(response, Err(ConsumerGroupError::Epoch { .. }));
-                let is_resumable_epoch = [client.coordinator_member_epoch, client.previous_epoch]
-                    .contains(&client.epoch);
-                // GN-12: lost responses do not fence a member. That holds for the current and the
-                // previous epoch, and only if the client owns no partition that a lost response has
-                // revoked. Kafka fences all other clients too.
-                let group = groups.get(group_of(client_index));
-                let must_revoke =
-                    |it| group.is_some_and(|group| group.must_revoke(&client.member_id, it));
-                assert!(
-                    !is_fenced
-                        || client.is_zombie
-                        || !is_resumable_epoch
-                        || client.held_partitions().any(must_revoke),
-                    "GN-12: {response:?} {client:?}"
-                );
-                let is_member = group.is_some_and(|group| group.has_member(&client.member_id));
-                let is_unreleased = matches!(response, Err(ConsumerGroupError::InstanceInUse));
-                assert!(!is_unreleased || !is_member, "GN-19: {client:?}");
-                client.on_heartbeat_response(response);
-            }
-            GroupResponse::JoinGroup(response) => {
-                let assignment_offset =
-                    self.assignment_offset.get(group_of(client_index)).copied().flatten();
-                let leader = response.leader.as_ref().zip(groups.get(group_of(client_index)));
-                let names_previous_leader_id =
-                    leader.is_some_and(|(leader, group)| !group.has_member(leader));
-                client.on_join_response(response, assignment_offset, &self.image);
-                // Before version 9 a static leader that rejoins does not learn that it is the
-                // leader, so no real client monitors the topics (KAFKA-13435). This client does.
-                if names_previous_leader_id
-                    && JOIN_VERSIONS[client_index] < 9
-                    && instance_of(client_index).is_some()
-                {
-                    client.leader_image_offset = Some(assignment_offset.unwrap_or(-1));
-                }
-            }
-            GroupResponse::SyncGroup(Ok(response)) => {
-                if client.sync_image_offset.is_some() {
-                    self.assignment_offset.insert(group_of(client_index), client.sync_image_offset);
-                }
-                client.on_sync_response(&response.assignment, &self.image);
-            }
-            GroupResponse::SyncGroup(Err(error)) | GroupResponse::Heartbeat(Err(error)) => {
-                assert_ne!(error, ClassicGroupError::Protocols, "GM-17: {client:?}");
-                client.on_classic_error(error);
-            }
-            GroupResponse::Heartbeat(Ok(()))
-            | GroupResponse::LeaveGroup(_)
-            | GroupResponse::DeleteGroups(_)
-            | GroupResponse::Offsets(_) => {}
-            other => panic!("{other:?}"),
-        }
-        let (id, held) = (group_of(client_index), self.clients[client_index].held_partitions());
-        for partition in held.copied().collect::<Vec<_>>() {
-            for (other, client) in self.clients.iter().enumerate() {
-                let is_other_member =
-                    other != client_index && group_of(other) == id && !client.is_zombie;
-                let consumed =
-                    is_other_member && client.held_partitions().any(|held| *held == partition);
-                assert!(
-                    !consumed || self.clients[client_index].is_zombie,
-                    "GN-8, GM-1: {client_index} and {other} read {partition:?}: {:?}\n{client:?}\n{:?}",
-                    self.clients[client_index],
-                    groups.get(id),
-                );
-            }
-        }
+        self.deliver(responses, waiting, &after);
+        self.check_ownership();
     }
 
     pub(crate) fn apply_op(&mut self, op: Op) {
         let client = |client_index: u8| usize::from(client_index) % CLIENTS;
+        let group = |index: u8| GROUPS[usize::from(index) % GROUPS.len()];
         match op {
             Op::NextRequest(client_index) => self.send_next_request(client(client_index)),
             Op::NextRequestAndFlush(client_index) => self.send_and_flush(client(client_index)),
@@ -429,9 +423,10 @@ impl Simulation {
                     PROTOCOLS[usize::from(rebalance_protocol) % PROTOCOLS.len()];
             }
             Op::Leave(client_index) => self.leave(client(client_index)),
-            Op::RollingRestart(group, rebalance_protocol, faults) => {
-                self.rolling_restart(GROUPS[usize::from(group) % 2], rebalance_protocol, faults)
+            Op::RollingRestart(index, rebalance_protocol, faults) => {
+                self.rolling_restart(group(index), rebalance_protocol, faults)
             }
+            Op::RemoveMember(client_index) => self.remove_member(client(client_index)),
             Op::Subscribe(client_index, to) => {
                 let client = &mut self.clients[client(client_index)];
                 client.subscription = usize::from(to) % SUBSCRIPTIONS.len();
@@ -440,6 +435,12 @@ impl Simulation {
             Op::CommitOffset(client_index, is_transactional) => {
                 self.commit(client(client_index), is_transactional)
             }
+            Op::CommitWithoutMember(index, is_transactional) => {
+                self.commit_without_member(group(index), is_transactional)
+            }
+            Op::EndTransaction(is_committed) => self.end_transaction(is_committed),
+            Op::DeleteOffset(index) => self.delete_offset(group(index)),
+            Op::Read(index) => self.read(group(index)),
             Op::InvalidRequest(client_index, kind) => {
                 self.invalid_request(client(client_index), kind)
             }
@@ -450,18 +451,30 @@ impl Simulation {
                 let codes = [ErrorCode::NotEnoughReplicas, ErrorCode::MessageTooLarge];
                 self.complete_write(Some(codes[usize::from(code) % 2]));
             }
-            Op::AdvanceHighWatermark => self.replicate(),
+            Op::AdvanceHighWatermark => self.replicate(self.log.len()),
+            Op::CommitOldestWrite => {
+                self.replicate(*self.uncommitted_end_offsets.first().unwrap_or(&self.log.len()))
+            }
+            Op::Flush => self.commit_all_writes(),
+            Op::RepeatReports => self.repeat_reports(),
             Op::ResolveRegexes(succeeds) => self.resolve_regexes(succeeds),
+            Op::ResolveLate(index, succeeds) => self.resolve_late(group(index), succeeds),
+            Op::Configure(has_overrides) => {
+                self.has_overrides = has_overrides;
+                self.configure();
+            }
+            Op::DeleteTopic(topic) => self.delete_topic(topic),
             Op::ChangeTopic(topic) => self.change_topic(topic),
             Op::Failover(selector) => self.fail_over(selector),
-            Op::DeleteGroup(group) => {
-                let ids = [GROUPS[usize::from(group) % 2]];
-                let request = self.admin_request();
-                self.call(|it, env| it.delete_groups(request, &ids, env));
-            }
-            Op::ExpireOffsets => self.call(|it, env| it.inspect().sweep(env)),
+            Op::BeginLoad(selector) => self.begin_load(selector),
+            Op::ContinueLoad(percent) => self.continue_load(percent),
+            Op::EndReplay => self.end_replay(),
+            Op::DeleteGroup(index) => self.delete_group(group(index)),
+            Op::ExpireOffsets => self.expire_offsets(),
+            Op::ExpireOldOffsets => self.expire_old_offsets(),
             Op::Converge => self.stabilize(4),
         }
+        self.check_offsets();
     }
 
     /// Advances the clock, and fires each timer at its deadline.
@@ -479,173 +492,6 @@ impl Simulation {
         }
         self.now = end_ms;
         self.check_nothing_is_overdue();
-    }
-
-    /// Whether no write has timed out.
-    fn no_write_timed_out(&self) -> bool {
-        self.writes_pending_since.is_none_or(|since| self.now - since < COMMIT_TIMEOUT_MS)
-    }
-
-    fn complete_write(&mut self, write_error: Option<ErrorCode>) {
-        let Some(write) = self.in_flight.take() else { return };
-        let offset = self.log.len() as i64;
-        if write_error.is_some() {
-            self.maybe_unpersisted.extend(GROUPS.map(str::to_owned));
-            self.writes_pending_since = None;
-        }
-        for (key, value) in write.records().filter(|_| write_error.is_none()) {
-            self.recorded_outputs.push(format!("{key:?} {value:?}"));
-            self.log_replay.replay(key, value).expect("the coordinator wrote it");
-            self.log.push((key.into(), value.map(Into::into)));
-            if let Ok(GroupRecord::GroupMetadata { group_id, .. }) = GroupRecord::decode(key, value)
-                && self.no_write_timed_out()
-            {
-                self.maybe_unpersisted.retain(|id| group_id != **id);
-            }
-        }
-        self.uncommitted_end_offsets.push(self.log.len());
-        let is_kept = write_error.is_none() || self.fault == Fault::KeepsFailedWrite;
-        let result = if is_kept { Ok(offset) } else { Err(write_error.unwrap_or(ErrorCode::None)) };
-        self.is_rolling_back = write_error.is_some();
-        let late = self.writes.earlier_ids();
-        self.call(|it, env| {
-            for id in late {
-                it.appended(id, Err(ErrorCode::NotLeaderOrFollower), env);
-            }
-            it.appended(write.id(), result, env);
-        });
-        self.is_rolling_back = false;
-    }
-
-    fn replicate(&mut self) {
-        self.high_watermark = self.log.len();
-        self.uncommitted_end_offsets.clear();
-        if self.in_flight.is_none() {
-            self.writes_pending_since = None;
-        }
-        let offset = self.high_watermark as i64;
-        self.call(|it, env| it.committed(offset, env));
-    }
-
-    /// Appends and commits all pending writes.
-    fn commit_all_writes(&mut self) {
-        while self.in_flight.is_some() {
-            self.complete_write(None);
-        }
-        self.replicate();
-    }
-
-    fn resolve_regexes(&mut self, succeeds: bool) {
-        let Some((group, regexes, image_offset, started)) = self.regex_resolutions.pop_front()
-        else {
-            return;
-        };
-        if !succeeds {
-            return self.call(|it, env| it.resolved(&group, None, env));
-        }
-        let found = regexes.iter().map(|regex| (&**regex, matching_topics(regex, &self.image)));
-        let found: Vec<(&str, Vec<String>)> = found.collect();
-        let names = found.iter().map(|(_, names)| names.iter().map(String::as_str).collect());
-        let names: Vec<Vec<&str>> = names.collect();
-        let topics: Vec<_> =
-            found.iter().zip(&names).map(|((regex, _), names)| (*regex, &**names)).collect();
-        let resolved = ResolvedExpressions { image_offset, started, topics: &topics };
-        self.call(|it, env| it.resolved(&group, Some(&resolved), env));
-    }
-
-    fn change_topic(&mut self, selector: u8) {
-        let name = TOPIC_NAMES[usize::from(selector) % TOPIC_NAMES.len()];
-        let mut delta = ImageDelta::new(self.image.offset() + 1);
-        match self.image.topic_by_name(name).map(|topic| (topic.id(), topic.partition_count())) {
-            None => {
-                self.last_topic_id += 1;
-                let id = TopicId::from_u128(self.last_topic_id);
-                delta.create_topic(id, name);
-                delta.add_partition(id, 0, &[1]).add_partition(id, 1, &[1]);
-            }
-            Some((id, 4..)) => {
-                delta.delete_topic(id);
-            }
-            Some((id, count)) => {
-                delta.add_partition(id, count, &[1]);
-            }
-        }
-        let changes = self.image.apply(&delta).unwrap();
-        self.call(|it, env| it.image_changed(&changes, env));
-    }
-
-    /// Loads the log into a new coordinator. The log may have lost uncommitted writes, and may
-    /// contain writes that were never acknowledged.
-    fn fail_over(&mut self, selector: u64) {
-        self.close_coordinator();
-        checker::check_log(&self.log);
-        if selector % 2 == 0 && self.in_flight.is_some() {
-            let records = self.in_flight.iter().flat_map(GroupWrite::records);
-            self.log.extend(records.map(|(key, value)| (key.into(), value.map(Into::into))));
-            self.uncommitted_end_offsets.push(self.log.len());
-        }
-        self.uncommitted_end_offsets.insert(0, self.high_watermark);
-        self.log.truncate(
-            self.uncommitted_end_offsets
-                [(selector >> 1) as usize % self.uncommitted_end_offsets.len()],
-        );
-        self.uncommitted_end_offsets.clear();
-        self.high_watermark = self.log.len();
-        (self.in_flight, self.writes_pending_since) = (None, None);
-        let mut kept: Vec<&Record> = self.log.iter().collect();
-        if selector > 0 {
-            kept = compacted(&self.log, selector, false);
-        }
-        if self.fault == Fault::PartialLoad {
-            kept.truncate(kept.len() * 3 / 4);
-        }
-        self.coordinator = replayed(&self.config, kept);
-        self.log_replay = replayed(&self.config, &self.log);
-        let live = groups(&mut self.coordinator, &self.image);
-        let log_replay = groups(&mut self.log_replay, &self.image);
-        compare(&live, &log_replay, &BTreeSet::new(), "its whole log");
-        assert_eq!(
-            offsets(&mut self.coordinator),
-            offsets(&mut self.log_replay),
-            "GN-3, GM-5: a load"
-        );
-        let mut without_tombstones = replayed(&self.config, compacted(&self.log, selector, true));
-        compare(
-            &groups(&mut without_tombstones, &self.image),
-            &log_replay,
-            &BTreeSet::new(),
-            "its log without old tombstones",
-        );
-        self.maybe_unpersisted.clear();
-        // A consumer that has lost a response may lose another in this failover, and be fenced.
-        for client in self.clients.iter_mut().filter(|client| client.sends_full_heartbeat) {
-            client.is_zombie |= client.rebalance_protocol == RebalanceProtocol::Consumer;
-        }
-        self.call(|it, env| it.loaded_at(0, 0, env));
-    }
-
-    fn close_coordinator(&mut self) {
-        let env = &mut GroupEnv {
-            now: Monotonic::from_millis(self.now),
-            time: Timestamp::from_millis(self.now.saturating_add(self.clock_skew_ms)),
-            image: &self.image,
-            random: &mut SeededRandom::new(0),
-        };
-        self.coordinator.close(env);
-        let mut responses = Vec::new();
-        while let Some(effect) = self.coordinator.poll() {
-            if let GroupOutput::Respond { request, response } = effect {
-                responses.push((request.0, response));
-            }
-        }
-        for (request, response) in responses {
-            let client = self.sent_requests.remove(&request).expect("GM-11: exactly one response");
-            if self.clients[client].in_flight_request == Some(request) {
-                self.clients[client].in_flight_request = None;
-                self.handle_response(client, response, &BTreeMap::new());
-            }
-        }
-        assert!(self.sent_requests.is_empty(), "GM-11: {:?} after close", self.sent_requests);
     }
 
     /// A client leaves permanently.

@@ -5,15 +5,14 @@ use super::{
     Simulation, group_of, instance_of,
 };
 use crate::mixed_protocols::client::{Phase, RebalanceProtocol, SUBSCRIPTIONS, assign_as_leader};
-use crate::mixed_protocols::snapshot::groups;
-use kafka_coordination::group::offsets::{Caller, CommitOffsets, OffsetToCommit, Producer};
 use kafka_coordination::group::{
-    ConsumerHeartbeat, GroupProtocol, Heartbeat, JoinGroup, LeaveGroup, LeavingMember,
-    MemberAssignment, SyncGroup, TopicExpression,
+    ConsumerHeartbeat, GroupProtocol, GroupResponse, Heartbeat, JoinGroup, LeaveGroup,
+    LeavingMember, MemberAssignment, SyncGroup, TopicExpression,
 };
 use kafka_coordination::metadata::MetadataImage as _;
 use kafka_coordination::{ErrorCode, RequestId, TopicId, TopicIdPartition};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 impl Simulation {
     pub(super) fn new_request(&mut self, client: usize) -> RequestId {
@@ -31,6 +30,7 @@ impl Simulation {
     ) {
         let request = self.new_request(client_index);
         let client = self.clients[client_index].clone();
+        self.clients[client_index].sent_subscription = client.subscription;
         let joins = epoch == 0;
         let sends_full_heartbeat = joins || client.sends_full_heartbeat;
         let mut consumed: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
@@ -61,7 +61,13 @@ impl Simulation {
             client_host: "/10.0.0.1",
             version: 1,
         };
-        self.call(|it, env| it.consumer_heartbeat(request, &heartbeat, env));
+        let response =
+            self.request(request, |it, env| it.consumer_heartbeat(request, &heartbeat, env));
+        if let (GroupResponse::ConsumerGroupHeartbeat(Ok(response)), 0..) = (response, epoch) {
+            assert_eq!(response.heartbeat_interval_ms, self.heartbeat_interval_ms(), "GP-8");
+            let is_deferred = self.sent_requests.contains_key(&request.0);
+            assert_eq!(is_deferred, self.has_pending_writes(), "GP-3: {response:?}");
+        }
     }
 
     pub(super) fn join(&mut self, client_index: usize) {
@@ -127,34 +133,12 @@ impl Simulation {
         self.call(|it, env| it.sync(request, &sync, env));
     }
 
-    /// Commits an offset. Transactions use a separate partition, so that a pending transactional
-    /// offset is always the latest offset of its partition.
-    pub(super) fn commit(&mut self, client_index: usize, is_transactional: bool) {
-        let client = self.clients[client_index].clone();
+    pub(super) fn remove_member(&mut self, client_index: usize) {
         let request = self.admin_request();
-        let caller = Caller {
-            version: if is_transactional { 5 } else { 9 },
-            member_id: &client.member_id,
-            instance_id: instance_of(client_index),
-            epoch: client.epoch,
-        };
-        let offsets = &[OffsetToCommit {
-            topic: "a",
-            topic_id: TopicId::ZERO,
-            partition: is_transactional.into(),
-            offset: request.0 as i64,
-            leader_epoch: None,
-            metadata: "",
-        }];
-        let commit =
-            CommitOffsets { group_id: group_of(client_index), caller, retention_ms: None, offsets };
-        if is_transactional {
-            self.call(|it, env| {
-                it.stage_offsets(request, Producer { id: 1, epoch: 0 }, &commit, env)
-            });
-        } else {
-            self.call(|it, env| it.commit_offsets(request, &commit, env));
-        }
+        let member_id = &self.clients[client_index].member_id.clone();
+        let members = [LeavingMember { member_id, instance_id: instance_of(client_index) }];
+        let leave = LeaveGroup { group_id: group_of(client_index), members: &members };
+        self.call(|it, env| it.leave(request, &leave, env));
     }
 
     /// Sends the client's next request. Starts the client first if it is not running.
@@ -276,7 +260,7 @@ impl Simulation {
     /// Sends a request with an invalid epoch, member id or assignor. GN-5, GM-10: it must be
     /// rejected and change nothing.
     pub(super) fn invalid_request(&mut self, client_index: usize, kind: u8) {
-        let before = groups(&mut self.coordinator, &self.image);
+        let before = Rc::clone(&self.groups);
         let client = self.clients[client_index].clone();
         let request = self.admin_request();
         let group_id = group_of(client_index);
@@ -325,7 +309,6 @@ impl Simulation {
             self.call(|it, env| it.consumer_heartbeat(request, &heartbeat, env));
         }
         assert!(!self.sent_requests.contains_key(&request.0), "GN-5: it is rejected immediately");
-        let after = groups(&mut self.coordinator, &self.image);
-        assert_eq!(before, after, "GN-5, GM-10: {kind}");
+        assert_eq!(before, self.groups, "GN-5, GM-10: {kind}");
     }
 }

@@ -4,21 +4,23 @@
 //! The parent module defines the invariant labels GS-n.
 
 mod cluster;
+mod load;
 mod requests;
 
 use super::checker::{self, Groups, clear_unpersisted_state, deadlines, groups, without_timers};
 use super::client::{Client, SOURCE_TOPIC};
 use crate::late_writes::WriteHistory;
-use crate::mixed_protocols::{Record, compacted, replayed};
+use crate::mixed_protocols::Record;
 use kafka_coordination::group::assignor::AssignorError;
 use kafka_coordination::group::streams::assignor::{
     StickyTaskAssignor, TaskAssignment, TaskAssignor, TaskGroupSpec,
 };
 use kafka_coordination::group::streams::{
-    DescriptionEpochs, DescriptionEvent, StreamsConfig, StreamsSettings, TaskRole,
+    DescriptionEpochs, DescriptionEvent, StreamsConfig, StreamsGroupState, StreamsSettings,
+    TaskRole,
 };
 use kafka_coordination::group::{
-    GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse, GroupWrite,
+    GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse, GroupWrite, MemberState,
 };
 use kafka_coordination::group_record::{StreamsGroupRecord, StreamsRecordValue};
 use kafka_coordination::metadata::ClusterImage;
@@ -88,12 +90,26 @@ pub(super) enum Op {
     /// Another broker loads the log. The value selects where the log is truncated, and the records
     /// that compaction has removed.
     Failover(u64),
+    /// Like `Failover`, but the new coordinator has replayed only half of the log.
+    BeginLoad(u64),
     DeleteGroup(u8),
     /// A classic member joins, which converts an empty streams group to a classic group.
     ClassicJoin(u8),
     ExpireOffsets,
     /// All clients send heartbeats, without faults, until the groups are stable.
     Converge,
+}
+
+/// The time between two steps of a process, in the second group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Gap {
+    Replaying,
+    WriteInFlight,
+    WriteAppended,
+    /// A member has tasks to revoke.
+    Unrevoked,
+    /// The group waits for its internal topics.
+    NotReady,
 }
 
 const GROUPS: [&str; 2] = ["a", "b"];
@@ -133,10 +149,13 @@ impl TaskAssignor for WithoutStandbys {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Simulation {
     config: GroupConfig,
     fault: Fault,
     coordinator: GroupCoordinator,
+    /// During a load, the records that are left to replay.
+    unread: Option<Vec<Record>>,
     /// The groups after the last call.
     current_groups: Groups,
     image: ClusterImage,
@@ -192,6 +211,7 @@ impl Simulation {
             committed_replay: empty(),
             config,
             fault,
+            unread: None,
             current_groups: Groups::new(),
             image: ClusterImage::new(),
             topics_to_create: BTreeMap::new(),
@@ -275,6 +295,7 @@ impl Simulation {
                 });
             }
             Op::Failover(selector) => self.fail_over(selector),
+            Op::BeginLoad(selector) => self.begin_load(selector),
             Op::DeleteGroup(index) => {
                 let request = self.request_id();
                 self.call(CallKind::Other, |it, env| {
@@ -282,9 +303,26 @@ impl Simulation {
                 });
             }
             Op::ClassicJoin(index) => self.join_classic(GROUPS[group(index)]),
+            // A load has no timer for the expiration.
+            Op::ExpireOffsets if self.unread.is_some() => {}
             Op::ExpireOffsets => _ = self.call(CallKind::Other, |it, env| it.inspect().sweep(env)),
             Op::Converge => self.converge(),
         }
+    }
+
+    /// The gap that the coordinator is in. Of several, it is the first in the order of the variants.
+    pub(super) fn gap(&self) -> Option<Gap> {
+        let group = self.current_groups.get(GROUPS[1]);
+        let mut members = group.into_iter().flat_map(|group| &group.members);
+        let state = group.map(|group| group.description.state);
+        let gaps = [
+            (self.unread.is_some(), Gap::Replaying),
+            (self.in_flight.is_some(), Gap::WriteInFlight),
+            (self.high_watermark < self.log.len(), Gap::WriteAppended),
+            (members.any(|it| it.tasks.state == MemberState::Unrevoked), Gap::Unrevoked),
+            (state == Some(StreamsGroupState::NotReady), Gap::NotReady),
+        ];
+        gaps.into_iter().find_map(|(is_in, gap)| is_in.then_some(gap))
     }
 
     fn request_id(&mut self) -> RequestId {
@@ -332,6 +370,13 @@ impl Simulation {
         call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
     ) -> Vec<(u64, GroupResponse)> {
         let responses = self.execute(call);
+        if self.unread.is_some() {
+            assert!(self.in_flight.is_none() && self.open_requests.is_empty(), "GS-6: a load");
+            for (request, response) in &responses {
+                self.deliver(*request, response);
+            }
+            return responses;
+        }
         let before = std::mem::replace(&mut self.current_groups, groups(&mut self.coordinator));
         if kind != CallKind::RollbackOrLoad {
             checker::check_transition(
@@ -496,38 +541,6 @@ impl Simulation {
             settings.standby_replicas = Some(replicas as i32);
             self.coordinator.configure_streams(id, settings);
         }
-    }
-
-    fn fail_over(&mut self, selector: u64) {
-        for (request, response) in self.execute(GroupCoordinator::close) {
-            self.deliver(request, &response);
-        }
-        assert!(self.open_requests.is_empty(), "one response to each request");
-        self.uncommitted_end_offsets.insert(0, self.high_watermark);
-        self.log.truncate(
-            self.uncommitted_end_offsets
-                [(selector >> 1) as usize % self.uncommitted_end_offsets.len()],
-        );
-        (self.uncommitted_end_offsets, self.high_watermark, self.in_flight) =
-            (Vec::new(), self.log.len(), None);
-        self.log_replay = (GroupCoordinator::new(self.config.clone()), Groups::new());
-        replay(&mut self.log_replay, &self.log);
-        self.committed_replay = self.log_replay.clone();
-        let mut without_tombstones = replayed(&self.config, compacted(&self.log, selector, true));
-        assert_eq!(
-            groups(&mut without_tombstones),
-            self.log_replay.1,
-            "GS-5: a log without old tombstones"
-        );
-        let mut kept = compacted(&self.log, selector, false);
-        if self.fault == Fault::PartialLoad {
-            kept.truncate(kept.len() * 3 / 4);
-        }
-        self.coordinator = replayed(&self.config, kept);
-        self.configure_standbys();
-        self.current_groups.clear();
-        self.call(CallKind::RollbackOrLoad, |it, env| it.loaded_at(0, 0, env));
-        self.check_member_records();
     }
 }
 

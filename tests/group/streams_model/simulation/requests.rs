@@ -228,6 +228,7 @@ impl Simulation {
     /// records of removed members remain (GS-13), and that heartbeats then only renew sessions
     /// (GS-12).
     pub(in crate::streams_model) fn converge(&mut self) {
+        self.finish_load();
         self.commit_all_writes();
         self.repair_topics();
         // A crashed thread may be replaced only when its session has timed out, and its successor
