@@ -5,8 +5,9 @@ use crate::log::{
 };
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
-    Content, MAX_SEQUENCE, MarkerKind, MissingSnapshots, ProducerAppendError, ProducerBatch,
-    ProducerConfig, ProducerStates, RebuildStep, ReloadFrom, increment,
+    Content, ExpiryTime, FirstSequence, MAX_SEQUENCE, MarkerKind, MissingSnapshots,
+    ProducerAppendError, ProducerBatch, ProducerConfig, ProducerStates, RebuildStep, ReloadFrom,
+    increment,
 };
 
 const DAY_MS: i64 = 86_400_000;
@@ -148,6 +149,15 @@ fn a_replayed_window_spans_the_wrap_of_the_sequences() {
         }
         assert_eq!(log.append_from_client(&batch(5, 15)), AppendOutcome::Accepted);
     }
+}
+
+#[test]
+fn the_recommended_config_differs_from_the_default_in_three_settings() {
+    let config = ProducerConfig::default()
+        .with_expiry_time(ExpiryTime::Append)
+        .with_first_sequence(FirstSequence::ZeroInNewLog)
+        .with_producers_max(100_000);
+    assert_eq!(config, Ok(ProducerConfig::recommended()));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use super::checked::{Call, Checked};
 use super::generator::Subject::{
-    Append, AppendStep, Expiry, Refusal, Reset, Snapshot, Transaction, Verification,
+    Append, AppendStep, Expiry, Refusal, Replay, Reset, Snapshot, Transaction, Verification,
 };
 use super::generator::{Generator, Mix};
 use super::reference::Settings;
@@ -50,6 +50,7 @@ fn any_calls_match_the_model() {
         (Transaction, 2),
         (Expiry, 3),
         (Snapshot, 2),
+        (Replay, 2),
         (Reset, 1),
     ];
     run(80, 80, Mix { subjects, producers: 3, limits: &[1, 2, 3, u32::MAX] });
@@ -70,7 +71,7 @@ fn transactions_that_outlive_their_producer_match_the_model() {
 
 #[test]
 fn evictions_match_the_model() {
-    let subjects = &[(Append, 10), (AppendStep, 2), (Transaction, 3), (Expiry, 2)];
+    let subjects = &[(Append, 10), (AppendStep, 2), (Replay, 3), (Transaction, 3), (Expiry, 2)];
     run(60, 50, Mix { subjects, producers: 6, limits: &[1, 2, 3, 4] });
 }
 
@@ -82,8 +83,14 @@ fn many_producers_match_the_model() {
 
 #[test]
 fn refusals_match_the_model() {
-    let subjects = &[(Append, 8), (Refusal, 30), (Expiry, 2), (Reset, 1)];
+    let subjects = &[(Append, 8), (Refusal, 30), (Replay, 2), (Expiry, 2), (Reset, 1)];
     run(120, 80, Mix { subjects, producers: 3, limits: &[1, 2, u32::MAX] });
+}
+
+#[test]
+fn replays_match_the_model() {
+    let subjects = &[(Replay, 14), (Append, 3), (Transaction, 1), (Expiry, 4), (Reset, 3)];
+    run(100, 60, Mix { subjects, producers: 4, limits: &[2, 3, u32::MAX] });
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! Makes each call on a `ProducerStates` and on its reference model, and compares the results.
 
 use super::rebuild::RebuildCall;
-use super::reference::{AppendContext, Reference, Settings, Staged};
+use super::reference::{AppendContext, Producer, Reference, Settings, Staged};
 use kafka_coordination::producer::{
     Append, EpochBump, Guard, ProducerAppendError, ProducerBatch, ProducerEntry,
-    ProducerStateError, ProducerStates, ProducerVerdict, Snapshot, SnapshotEntry,
-    VerificationError,
+    ProducerSnapshotError, ProducerStates, ProducerVerdict, Snapshot, SnapshotEntry,
+    VerificationError, encode_snapshot,
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 
@@ -49,6 +49,7 @@ pub(crate) enum Call {
     Truncate(i64, i64),
     TruncateFully(i64),
     LoadSnapshot(i64, Vec<SnapshotEntry>),
+    Replay(ProducerBatch),
     Rebuild(RebuildCall),
     ExportAndImport,
     /// `with_producers`, from the bytes of all entries.
@@ -136,6 +137,7 @@ impl Checked {
     }
 
     fn call_of_log(&mut self, call: &Call) {
+        let now = self.now();
         let Self { states, reference, .. } = self;
         match *call {
             Call::LogStart(offset) => {
@@ -147,10 +149,7 @@ impl Checked {
                 reference.set_end_offset(offset);
             }
             Call::WriteSnapshot(offset) => {
-                let mut bytes = Vec::new();
-                states.encode_snapshot(&mut bytes);
-                let entries: Vec<_> = Snapshot::parse(&bytes).unwrap().iter().collect();
-                assert_eq!(entries, reference.snapshot_entries());
+                check_snapshot(states, &reference.snapshot_entries());
                 states.snapshot_written(offset);
                 reference.snapshot_written(offset);
             }
@@ -180,17 +179,21 @@ impl Checked {
             Call::LoadSnapshot(offset, ref entries) => {
                 self.load_snapshot(offset, entries);
             }
+            Call::Replay(batch) => assert_eq!(states.replay(&batch, now), reference.replay(&batch)),
             Call::Rebuild(ref rebuild) => self.rebuild(rebuild),
             Call::ExportAndImport => {
                 let imported = ProducerStates::import(states.config().clone(), &states.export());
                 match reference.export_and_import() {
                     Ok(()) => self.replace(imported.unwrap()),
-                    Err(offset) => {
-                        assert_eq!(imported.err(), Some(ProducerStateError::Offset { offset }));
-                    }
+                    Err(error) => assert_eq!(imported.err(), Some(error)),
                 }
             }
             Call::Restore => {
+                if let Some(error) = reference.producers.iter().find_map(Producer::import_error) {
+                    let stored = states.producers().map(|(id, entry)| (id, *entry));
+                    let restored = ProducerStates::with_producers(states.config().clone(), stored);
+                    return assert_eq!(restored.err(), Some(error));
+                }
                 let mut stored = Vec::new();
                 for (id, entry) in states.producers() {
                     stored.insert(0, (id, ProducerEntry::from_bytes(&entry.to_bytes()).unwrap()));
@@ -278,5 +281,21 @@ impl Checked {
         let skipped = self.states.load_snapshot(offset, entries.iter().copied(), self.now());
         assert_eq!(skipped, self.reference.load_snapshot(offset, entries));
         skipped.is_ok()
+    }
+}
+
+/// The snapshot has these entries, and is read back unless one of them is outside its ranges.
+fn check_snapshot(states: &ProducerStates, entries: &[SnapshotEntry]) {
+    let (mut bytes, mut expected) = (Vec::new(), Vec::new());
+    states.encode_snapshot(&mut bytes);
+    encode_snapshot(entries.iter().copied(), &mut expected);
+    assert_eq!(bytes, expected);
+    let invalid = entries.iter().find(|it| Producer::loaded(it).import_error().is_some());
+    match (Snapshot::parse(&bytes), invalid) {
+        (Ok(snapshot), None) => assert_eq!(snapshot.iter().collect::<Vec<_>>(), entries),
+        (Err(ProducerSnapshotError::Field { producer_id, .. }), Some(entry)) => {
+            assert_eq!(producer_id, entry.producer_id);
+        }
+        (parsed, _) => panic!("{parsed:?} for {entries:?}"),
     }
 }

@@ -26,6 +26,7 @@ pub(crate) enum Subject {
     Transaction,
     Expiry,
     Snapshot,
+    Replay,
     /// The calls that clear or replace the state.
     Reset,
 }
@@ -85,7 +86,7 @@ impl Generator {
     pub(crate) fn settings(&mut self) -> Settings {
         let first_sequences =
             [FirstSequence::Any, FirstSequence::ZeroInNewLog, FirstSequence::Zero];
-        Settings {
+        let settings = Settings {
             rules: Rules {
                 verify: self.pick(&[Verify::On, Verify::Off, Verify::Off]),
                 first_sequence: self.pick(&first_sequences),
@@ -97,7 +98,8 @@ impl Generator {
             reports_removed_ids: !self.one_in(4),
             first_guard: self.pick(&[1, 2, 1 << 63]),
             hash_seed: self.random.next_u64(),
-        }
+        };
+        if self.one_in(6) { settings.recommended() } else { settings }
     }
 
     pub(crate) fn call(&mut self, checked: &Checked) -> Call {
@@ -111,6 +113,7 @@ impl Generator {
             Subject::Transaction => Call::ConfirmCompleted,
             Subject::Expiry => self.expiry(reference),
             Subject::Snapshot => self.snapshot(reference),
+            Subject::Replay => self.replay(reference),
             Subject::Reset => self.reset(reference),
         }
     }
@@ -134,7 +137,8 @@ impl Generator {
     fn epoch(&mut self, producer: &Producer) -> i16 {
         let (current, next) = (producer.epoch, producer.epoch.saturating_add(1));
         let usual = if self.one_in(8) { next } else { current.max(0) };
-        self.or_unusual(usual, &[current - 1, current - 1, current, next, -1, -1, -2, i16::MAX])
+        let previous = current.saturating_sub(1);
+        self.or_unusual(usual, &[previous, previous, current, next, -1, -1, -2, i16::MAX])
     }
 
     /// A base sequence and an offset delta.
@@ -353,19 +357,45 @@ impl Generator {
         }
     }
 
+    /// A stored batch, or a log start offset that the next one may contain.
+    fn replay(&mut self, reference: &Reference) -> Call {
+        let end = reference.end_offset;
+        if self.one_in(8) {
+            return Call::LogStart(end.saturating_add(self.between(0, 2)));
+        }
+        let mut append = reference.begin(AppendContext::new(Origin::Replication));
+        let near = self.pick(&[end, end, end, reference.batches_end_offset]);
+        append.end_offset = Some(near.saturating_add(self.pick(&[-1, 0, 0, 0, 0, 0, 1])));
+        let id = self.producer_id();
+        Call::Replay(self.batch(reference, &append, id))
+    }
+
+    /// Gives one field a value outside its documented range.
+    fn put_outside_range(&mut self, entry: &mut SnapshotEntry) {
+        match self.below(6) {
+            0 => entry.producer_id = self.pick(&[-1, i64::MIN]),
+            1 => entry.producer_epoch = self.pick(&[-2, i16::MIN]),
+            2 => entry.last_sequence = self.pick(&[-2, i32::MIN]),
+            3 => entry.last_offset = self.pick(&[-2, i64::MIN]),
+            4 => entry.offset_delta = self.pick(&[-1, i32::MIN]),
+            _ => entry.current_txn_first_offset = self.pick(&[-2, i64::MIN]),
+        }
+    }
+
     /// The current producers in any order, with some changes.
     fn snapshot_entries(&mut self, reference: &Reference) -> Vec<SnapshotEntry> {
         let mut entries = Vec::new();
         for mut entry in reference.snapshot_entries() {
             if self.is_unusual() {
                 let others_offset = reference.ongoing.first().map_or(0, |it| it.first_offset);
-                match self.below(6) {
+                match self.below(8) {
                     0 => continue,
                     1 => entry.producer_id = self.between(0, self.mix.producers),
                     2 => entry.last_offset = i64::from(entry.offset_delta) - self.between(0, 2),
                     3 => entry.timestamp = self.timestamp(reference).as_millis(),
                     4 => entry.current_txn_first_offset = others_offset,
-                    _ => entry.current_txn_first_offset = self.offset(reference),
+                    5 => entry.current_txn_first_offset = self.offset(reference),
+                    _ => self.put_outside_range(&mut entry),
                 }
             }
             entries.insert(self.below(entries.len() + 1), entry);
@@ -407,6 +437,7 @@ impl Generator {
             corrupt_from: self.pick(&[offset, i64::MAX]),
             is_read_only: self.one_in(5),
             log: self.batches(reference, append, id, 4),
+            uses_replay: !self.one_in(3),
         }
     }
 }

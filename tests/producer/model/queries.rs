@@ -45,7 +45,7 @@ impl Checked {
         for (row, producer) in exported.producers.iter().zip(&reference.producers) {
             producer.assert_equals(row.producer_id, &row.entry);
             assert_eq!(row.heard_of.as_millis(), reference.exported_last_seen(producer));
-            for epoch in [producer.epoch - 1, producer.epoch] {
+            for epoch in [producer.epoch.saturating_sub(1), producer.epoch] {
                 let is_open = states.has_ongoing_transaction(producer.id, epoch);
                 assert_eq!(is_open, producer.is_in_transaction(epoch));
             }

@@ -21,6 +21,8 @@ pub(crate) struct RebuildCall {
     /// Whether the host can neither write nor delete a file.
     pub(crate) is_read_only: bool,
     pub(crate) log: Vec<ProducerBatch>,
+    /// Whether the host passes each batch to `replay`, or all of a segment to one append.
+    pub(crate) uses_replay: bool,
 }
 
 impl Checked {
@@ -51,15 +53,25 @@ impl Checked {
                 self.expect(rebuild, RebuildStep::Replay { segment, from, until });
                 let mut batches = call.log.clone();
                 batches.retain(|it| (from..until).contains(&it.last_offset));
-                self.append(AppendContext::new(Origin::Replication), &batches, true);
-                while !self.reference.unconfirmed.is_empty() {
-                    self.call(&Call::ConfirmCompleted);
-                }
+                self.replay_segment(&batches, call.uses_replay);
             }
         }
         self.expect_snapshot(rebuild, call, log_end);
         for _ in 0..2 {
             assert_eq!(rebuild.next_step(&mut self.states), None);
+        }
+    }
+
+    fn replay_segment(&mut self, batches: &[ProducerBatch], uses_replay: bool) {
+        if uses_replay {
+            for &batch in batches {
+                self.call(&Call::Replay(batch));
+            }
+        } else {
+            self.append(AppendContext::new(Origin::Replication), batches, true);
+        }
+        while !self.reference.unconfirmed.is_empty() {
+            self.call(&Call::ConfirmCompleted);
         }
     }
 

@@ -35,6 +35,7 @@ fn choices(checked: &Checked) -> Vec<Call> {
     let next = batch(reference, epoch, sequence);
     let later = ProducerBatch { base_offset: end + 2, last_offset: end + 3, ..next };
     let rebuild = RebuildCall {
+        uses_replay: true,
         segments: vec![0],
         log_start: 0,
         log_end: end,

@@ -22,7 +22,7 @@ pub(crate) fn guard_of(number: u64) -> Guard {
 }
 
 /// The values of a `ProducerConfig`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Settings {
     pub(crate) rules: Rules,
     pub(crate) expiration_ms: i64,
@@ -48,17 +48,28 @@ impl Settings {
         }
     }
 
+    /// These settings, with the three in which `ProducerConfig::recommended` differs from Kafka.
+    pub(crate) const fn recommended(mut self) -> Self {
+        self.rules.first_sequence = FirstSequence::ZeroInNewLog;
+        Self { expiry_time: ExpiryTime::Append, producers_max: 100_000, ..self }
+    }
+
     pub(crate) fn config(&self) -> ProducerConfig {
-        ProducerConfig::default()
-            .with_verification(self.rules.verify)
-            .with_first_sequence(self.rules.first_sequence)
+        let base = if *self == self.recommended() {
+            ProducerConfig::recommended()
+        } else {
+            ProducerConfig::default()
+                .with_first_sequence(self.rules.first_sequence)
+                .with_expiry_time(self.expiry_time)
+                .with_producers_max(self.producers_max)
+                .unwrap()
+        };
+        base.with_verification(self.rules.verify)
             .with_expiration(Duration::from_millis(self.expiration_ms.unsigned_abs()))
-            .with_expiry_time(self.expiry_time)
             .with_forgotten_named(self.reports_removed_ids)
             .with_first_guard(guard_of(self.first_guard))
             .with_hash_seed(self.hash_seed)
             .with_transaction_timeout_max_ms(self.transaction_timeout_max_ms)
-            .and_then(|it| it.with_producers_max(self.producers_max))
             .unwrap()
     }
 
@@ -107,6 +118,10 @@ pub(crate) struct Reference {
     pub(crate) refusals: Vec<Refusal>,
     pub(crate) map_end_offset: i64,
     pub(crate) end_offset: i64,
+    /// The end of the last batch that was committed, or of the snapshot or import before it.
+    pub(crate) batches_end_offset: i64,
+    /// The timestamps that were loaded or replayed, and were not in the future then.
+    stored_timestamps: Vec<i64>,
     /// Ascending.
     pub(crate) snapshots: Vec<i64>,
     pub(crate) last_snapshot_offset: i64,
@@ -137,6 +152,8 @@ impl Reference {
             refusals: Vec::new(),
             map_end_offset: 0,
             end_offset: 0,
+            batches_end_offset: 0,
+            stored_timestamps: Vec::new(),
             snapshots: Vec::new(),
             last_snapshot_offset: 0,
         }
@@ -251,6 +268,10 @@ impl Reference {
 
     /// Returns whether the append was current, and is committed.
     pub(crate) fn commit(&mut self, append: &Staged) -> bool {
+        self.commit_at(append, self.now)
+    }
+
+    fn commit_at(&mut self, append: &Staged, append_time: i64) -> bool {
         if !self.is_current(append) {
             return false;
         }
@@ -258,7 +279,7 @@ impl Reference {
         for producer in &append.producers {
             self.refusals.retain(|it| !it.is_settled_by(producer));
             if self.find(producer.id).is_some() {
-                self.store(producer.clone(), self.now);
+                self.store(producer.clone(), append_time);
             } else {
                 new_producers.push(producer.clone());
             }
@@ -268,7 +289,7 @@ impl Reference {
             self.evict_for(new_producers.len());
         }
         for producer in &new_producers {
-            self.store(producer.clone(), self.now);
+            self.store(producer.clone(), append_time);
         }
         for &transaction in &append.started {
             put(&mut self.ongoing, transaction, |it| it.first_offset);
@@ -276,6 +297,7 @@ impl Reference {
         self.unconfirmed.extend_from_slice(&append.completed);
         self.verifications.retain(|it| !append.used_guards.contains(&it.guard));
         self.set_end_offset(append.end_offset.unwrap_or(self.end_offset));
+        self.batches_end_offset = append.end_offset.unwrap_or(self.batches_end_offset);
         true
     }
 

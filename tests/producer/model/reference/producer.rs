@@ -3,8 +3,8 @@
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
     CachedBatch, Content, FirstSequence, Guard, Origin, ProducerAppendError as Error,
-    ProducerBatch, ProducerEntry, ProducerVerdict, SnapshotEntry, TransactionVersion, Verification,
-    Verify,
+    ProducerBatch, ProducerEntry, ProducerStateError, ProducerVerdict, SnapshotEntry,
+    TransactionVersion, Verification, Verify,
 };
 
 const SEQUENCES: i64 = 1 << 31;
@@ -40,7 +40,7 @@ impl AppendContext {
 }
 
 /// The parts of the config that validation depends on.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rules {
     pub(crate) verify: Verify,
     pub(crate) first_sequence: FirstSequence,
@@ -136,6 +136,17 @@ impl Producer {
         }
     }
 
+    /// Why an import rejects this producer. Only `load_snapshot` can have added such a one.
+    pub(crate) fn import_error(&self) -> Option<ProducerStateError> {
+        let (producer_id, epoch) = (self.id, self.epoch);
+        if producer_id < 0 || epoch < -1 {
+            return Some(ProducerStateError::Producer { producer_id, epoch });
+        }
+        let is_invalid = |it: &&CachedBatch| it.last_sequence < -1 || it.offset_delta < 0;
+        let last_offset = self.last_five().iter().find(is_invalid)?.last_offset;
+        Some(ProducerStateError::Batch { producer_id, last_offset })
+    }
+
     fn last_five(&self) -> &[CachedBatch] {
         &self.batches[self.batches.len().saturating_sub(5)..]
     }
@@ -187,8 +198,7 @@ impl Producer {
         if is_client && epoch == current {
             let retry = cached(batch);
             for it in self.last_five() {
-                if it.last_sequence == retry.last_sequence && it.offset_delta == retry.offset_delta
-                {
+                if it.last_sequence == retry.last_sequence && first_sequence(it) == base_sequence {
                     return Ok(ProducerVerdict::Duplicate(*it));
                 }
             }
@@ -245,7 +255,9 @@ impl Producer {
         } else {
             return Ok(());
         };
-        if base_sequence == expected { Ok(()) } else { Err(error) }
+        // No batch of the epoch follows a snapshot entry whose sequence is outside its range.
+        let can_follow = epoch != self.epoch || last_sequence >= -1;
+        if base_sequence == expected && can_follow { Ok(()) } else { Err(error) }
     }
 
     fn validate_marker(&self, batch: &ProducerBatch, context: AppendContext) -> Result<(), Error> {

@@ -1,8 +1,10 @@
-//! Snapshots, truncation and imports of the reference model.
+//! Snapshots, truncation, replays and imports of the reference model.
 
-use super::{Producer, Reference, put};
+use super::{AppendContext, Producer, Reference, put};
 use kafka_coordination::producer::{
-    ExpiryTime, OngoingTransaction, ProducerLoadError, ReloadFrom, SnapshotEntry,
+    CompletedTransaction, Content, ExpiryTime, OngoingTransaction, Origin, ProducerAppendError,
+    ProducerBatch, ProducerLoadError, ProducerStateError, ProducerVerdict, ReloadFrom,
+    SnapshotEntry,
 };
 
 impl Reference {
@@ -80,6 +82,8 @@ impl Reference {
         self.ongoing.clear();
         self.unconfirmed.clear();
         self.unreplicated.clear();
+        self.batches_end_offset = 0;
+        self.stored_timestamps.clear();
         self.set_end_offset(end_offset);
         self.last_snapshot_offset = last_snapshot_offset;
     }
@@ -91,13 +95,50 @@ impl Reference {
     ) -> Result<usize, ProducerLoadError> {
         check_snapshot(offset, entries)?;
         self.clear(offset, offset);
+        self.batches_end_offset = offset;
         for entry in entries {
-            let earliest = self.now.saturating_sub(self.settings.expiration_ms / 2);
-            self.add_stored(Producer::loaded(entry), entry.timestamp.min(self.now).max(earliest));
+            self.add_stored(Producer::loaded(entry), self.append_time_of(entry.timestamp));
+            self.remember_timestamp(entry.timestamp);
         }
         let expired = self.expire_producers();
         self.evict_for(0);
         Ok(expired)
+    }
+
+    pub(crate) fn replay(
+        &mut self,
+        batch: &ProducerBatch,
+    ) -> Result<Option<(CompletedTransaction, i64)>, ProducerAppendError> {
+        let &ProducerBatch { base_offset, last_offset, .. } = batch;
+        let overlaps = base_offset < self.end_offset && base_offset < self.batches_end_offset;
+        if overlaps || last_offset < self.end_offset {
+            return Err(ProducerAppendError::Offsets { base_offset, last_offset });
+        }
+        let mut append = self.begin(AppendContext::new(Origin::Replication));
+        assert!(!matches!(self.push(&mut append, batch)?, ProducerVerdict::Duplicate(_)));
+        let timestamp = match batch.content {
+            Content::Data { max_timestamp, .. } | Content::EmptiedMarker { max_timestamp } => {
+                max_timestamp.as_millis()
+            }
+            Content::Marker(marker) => marker.timestamp.as_millis(),
+        };
+        let youngest = self.stored_timestamps.iter().copied().fold(timestamp, i64::max);
+        self.commit_at(&append, self.append_time_of(youngest));
+        self.remember_timestamp(timestamp);
+        let completed = self.next_completed();
+        self.confirm_completed();
+        Ok(completed)
+    }
+
+    /// A stored batch is not from the future, and not older than half of the expiration.
+    fn append_time_of(&self, timestamp: i64) -> i64 {
+        timestamp.min(self.now).max(self.now.saturating_sub(self.settings.expiration_ms / 2))
+    }
+
+    fn remember_timestamp(&mut self, timestamp: i64) {
+        if timestamp <= self.now {
+            self.stored_timestamps.push(timestamp);
+        }
     }
 
     /// Adds a producer from the host's storage, with its open transaction.
@@ -125,12 +166,15 @@ impl Reference {
         if has_append_time { producer.last_seen } else { producer.timestamp }
     }
 
-    /// Loses what an export lacks. Fails with an offset that the host should not have passed.
-    pub(crate) fn export_and_import(&mut self) -> Result<(), i64> {
+    /// Loses what an export lacks. Fails for a value that the host should not have passed.
+    pub(crate) fn export_and_import(&mut self) -> Result<(), ProducerStateError> {
+        if let Some(error) = self.producers.iter().find_map(Producer::import_error) {
+            return Err(error);
+        }
         let oldest = self.snapshots.first().copied().unwrap_or(0);
         for offset in [self.map_end_offset, self.end_offset, self.last_snapshot_offset, oldest] {
             if offset < 0 {
-                return Err(offset);
+                return Err(ProducerStateError::Offset { offset });
             }
         }
         for producer in &self.producers.clone() {
@@ -139,6 +183,8 @@ impl Reference {
         self.settings.first_guard = self.next_guard;
         self.removed_ids.clear();
         self.refusals.clear();
+        self.batches_end_offset = self.end_offset;
+        self.stored_timestamps.clear();
         Ok(())
     }
 }
