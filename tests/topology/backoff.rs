@@ -1,8 +1,12 @@
 //! The length of backoff windows, and the table of windows that a host can keep itself.
 
 use crate::fixtures::{ZeroRandom, at_ms};
+use crate::seed::cases;
 use kafka_coordination::Random;
 use kafka_coordination::topology::{Backoff, BackoffConfig, BackoffWindow};
+use proptest::prelude::*;
+use proptest::sample::select;
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 /// Returns this many quarters of the highest value, and counts its calls.
@@ -75,4 +79,80 @@ fn a_table_that_is_filled_from_an_export_continues_its_windows() {
     assert_eq!(copy.export(), original.export());
     copy.clear_all();
     assert!(copy.is_empty());
+}
+
+fn configs() -> impl Strategy<Value = BackoffConfig> {
+    let lengths = || select(&[0, 1, 4, 30, u32::MAX]);
+    (lengths(), 1..4_u32, lengths(), select(&[0, 20, 100])).prop_map(
+        |(initial_ms, multiplier, max_ms, jitter_percent)| {
+            let config = BackoffConfig::default().with_initial_ms(initial_ms).with_max_ms(max_ms);
+            config.with_multiplier(multiplier).unwrap().with_jitter_percent(jitter_percent).unwrap()
+        },
+    )
+}
+
+proptest! {
+    #![proptest_config(cases(200))]
+
+    /// All calls of a table, in any order, and with a clock that may go back.
+    #[test]
+    fn a_table_agrees_with_a_sorted_map(
+        config in configs(),
+        hash_seed: u64,
+        calls in prop::collection::vec((
+            0..20_u8,
+            select(&["", "a", "b"]),
+            select(&[i32::MIN, -2, 0, 1, 1, 1, i32::MAX]),
+            select(&[i64::MIN, 0, 1, 3, 4, 5, 8, 40, i64::MAX]),
+            0..5_u8,
+        ), 0..60),
+    ) {
+        let mut table = Backoff::new(config, hash_seed);
+        let mut model = BTreeMap::<Box<str>, BackoffWindow>::new();
+        for (call, group_id, epoch, now, quarters) in calls {
+            let (now, random) = (at_ms(now), &mut Quarters { quarters, calls: 0 });
+            let before = model.get(group_id).copied();
+            let of_epoch = before.filter(|it| it.epoch == epoch);
+            let is_active = of_epoch.is_some_and(|it| now < it.ends);
+            prop_assert_eq!(table.is_active(group_id, epoch, now), is_active);
+            let attempts = of_epoch.map_or(0, |it| it.attempts.saturating_add(1));
+            let ends = now.saturating_add(config.delay_ms(attempts, random).into());
+            let next = BackoffWindow { epoch, attempts, ends };
+            prop_assert_eq!(BackoffWindow::next(before.as_ref(), epoch, &config, random, now), next);
+            let after = match call {
+                0..7 => {
+                    prop_assert_eq!(table.arm_if_not_active(group_id, epoch, random, now), !is_active);
+                    if is_active { before } else { Some(next) }
+                }
+                7..14 => {
+                    table.arm_or_extend(group_id, epoch, random, now);
+                    before.filter(|it| it.epoch > epoch).or(Some(next))
+                }
+                14..16 => {
+                    table.clear(group_id, epoch);
+                    before.filter(|it| it.epoch != epoch)
+                }
+                16..18 => {
+                    let attempts = [i32::MIN, -1, 0, 5, i32::MAX][usize::from(quarters)];
+                    let stored = BackoffWindow { epoch, attempts, ends: now };
+                    prop_assert_eq!(table.insert(group_id.into(), stored), before.is_none());
+                    Some(stored)
+                }
+                18 => {
+                    table.clear_group(group_id);
+                    None
+                }
+                _ => {
+                    table.clear_all();
+                    model.clear();
+                    None
+                }
+            };
+            model.remove(group_id);
+            model.extend(after.map(|it| (group_id.into(), it)));
+            prop_assert_eq!(table.get(group_id), after.as_ref());
+            prop_assert_eq!((table.len(), table.is_empty()), (model.len(), model.is_empty()));
+            prop_assert_eq!(table.export(), Vec::from_iter(model.clone()));
+        }
+    }
 }

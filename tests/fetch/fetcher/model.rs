@@ -4,7 +4,7 @@
 use crate::fetcher::fixture::{NO_ID, PartitionKey, TopicEntry, metadata};
 use kafka_coordination::fetch::{
     FetchMetadata, FetchParams, FetcherStats, LeakedSession, Mismatch, PartitionRequest,
-    ResponseHead, ResponseVerdict,
+    ResponseHead, ResponseVerdict, RestoreError,
 };
 use kafka_coordination::{ErrorCode, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +47,47 @@ impl Model {
         }
     }
 
+    /// Replaces the session by a stored state, or returns the first inconsistency in that state.
+    pub(crate) fn restore(
+        &mut self,
+        next: FetchMetadata,
+        partitions: &[(PartitionKey, FetchParams)],
+        names: &[(TopicId, String)],
+    ) -> Result<(), RestoreError> {
+        if next.epoch < -1 || (next.epoch > 0 && next.session_id == 0) {
+            return Err(RestoreError::Epoch { next });
+        }
+        let mut restored = Self { next, ..Self::new(self.leaked_session) };
+        for &((id, ref name, partition), params) in partitions {
+            let key = (name.clone(), partition);
+            if restored.partitions.iter().any(|it| it.0 == key) {
+                let topic = name.as_str().into();
+                return Err(RestoreError::DuplicatePartition { topic, partition });
+            }
+            restored.partitions.push((key, (id, without_negative_epochs(params))));
+        }
+        for &(id, ref name) in names {
+            let topic = name.as_str().into();
+            if id == NO_ID {
+                return Err(RestoreError::ZeroTopicId { topic });
+            }
+            if restored.names.insert(id, name.clone()).is_some() {
+                return Err(RestoreError::DuplicateTopicId { id });
+            }
+            if partitions.iter().all(|(key, _)| key.1 != *name) {
+                return Err(RestoreError::UnusedTopicId { id, topic });
+            }
+        }
+        for &((id, ref name, partition), _) in partitions {
+            if !names.is_empty() && !restored.names.contains_key(&id) {
+                let topic = name.as_str().into();
+                return Err(RestoreError::UnnamedTopicId { id, topic, partition });
+            }
+        }
+        *self = restored;
+        Ok(())
+    }
+
     /// The session's partitions, as a request lists them.
     pub(crate) fn requested_partitions(&self) -> Vec<(PartitionKey, FetchParams)> {
         self.partitions.iter().map(to_send_entry).collect()
@@ -85,11 +126,7 @@ impl Model {
         };
         for ((id, name, partition), params) in requested_partitions {
             let key = (name.clone(), *partition);
-            let params = FetchParams {
-                leader_epoch: params.leader_epoch.filter(|epoch| *epoch >= 0),
-                last_fetched_epoch: params.last_fetched_epoch.filter(|epoch| *epoch >= 0),
-                ..*params
-            };
+            let params = without_negative_epochs(*params);
             match requested.iter_mut().find(|(existing_key, _)| *existing_key == key) {
                 Some((_, data)) => *data = (*id, params),
                 None => requested.push((key, (*id, params))),
@@ -227,6 +264,14 @@ impl RequestData {
             }
         }
         topics
+    }
+}
+
+fn without_negative_epochs(params: FetchParams) -> FetchParams {
+    FetchParams {
+        leader_epoch: params.leader_epoch.filter(|epoch| *epoch >= 0),
+        last_fetched_epoch: params.last_fetched_epoch.filter(|epoch| *epoch >= 0),
+        ..params
     }
 }
 

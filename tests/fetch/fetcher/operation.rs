@@ -1,7 +1,9 @@
 //! Random calls of a `FetcherSession`, in any order.
 
-use crate::fetcher::fixture::{NO_ID, PartitionKey, TOPIC_ID_A, TOPIC_ID_B, TopicEntry, at_offset};
-use kafka_coordination::fetch::{FetchParams, ResponseHead};
+use crate::fetcher::fixture::{
+    NO_ID, PartitionKey, TOPIC_ID_A, TOPIC_ID_B, TopicEntry, at_offset, metadata,
+};
+use kafka_coordination::fetch::{FetchMetadata, FetchParams, ResponseHead};
 use kafka_coordination::{ErrorCode, TopicId};
 use proptest::collection::vec;
 use proptest::option;
@@ -56,6 +58,14 @@ pub(crate) enum Operation {
         seed: u64,
         /// Whether an established session gets the last epoch before the wrap-around.
         skips_to_last_epoch: bool,
+    },
+    /// The session is replaced by a state that the host has stored, unless that is invalid.
+    RestoreAny {
+        next: FetchMetadata,
+        partitions: RequestedPartitions,
+        /// How many of the partitions' ids get a name.
+        named: usize,
+        other_name: Option<(TopicId, String)>,
     },
     Clone,
 }
@@ -134,6 +144,19 @@ fn headers() -> impl Strategy<Value = ResponseHead> {
     )
 }
 
+fn stored_states() -> impl Strategy<Value = Operation> {
+    let next = (-1..3, select(&[-2, -1, 0, 1, 1, 2, i32::MAX]));
+    let partitions = vec((keys(), params()), 0..6);
+    (next, partitions, select(&[0, 1, 6, 6, 6]), option::weighted(0.3, topics())).prop_map(
+        |((session_id, epoch), partitions, named, other_name)| Operation::RestoreAny {
+            next: metadata(session_id, epoch),
+            partitions,
+            named,
+            other_name,
+        },
+    )
+}
+
 pub(crate) fn operation() -> impl Strategy<Value = Operation> {
     let changes = |max| vec((targets(), params()), 0..max);
     prop_oneof![
@@ -156,6 +179,7 @@ pub(crate) fn operation() -> impl Strategy<Value = Operation> {
             .prop_map(|session_id| Operation::RespondAll { session_id })
             .boxed(),
         2 => select(vec![Operation::Error, Operation::Close, Operation::Clone]).boxed(),
+        3 => stored_states().boxed(),
         1 => any::<(u64, bool)>()
             .prop_map(|(seed, skips_to_last_epoch)| {
                 Operation::Restore { seed, skips_to_last_epoch }

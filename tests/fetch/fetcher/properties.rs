@@ -8,8 +8,8 @@ use crate::fetcher::operation::{
     NAMES, Operation, PARTITIONS, RequestedPartitions, Target, operation,
 };
 use kafka_coordination::fetch::{
-    AnsweredTopic, FetchParams, FetchPlan, FetcherSession, FetcherStats, LeakedSession,
-    PartitionRequest, PlannedPartitions, ResponseHead, SessionPartition, WishList,
+    AnsweredTopic, FetchMetadata, FetchParams, FetchPlan, FetcherSession, FetcherStats,
+    LeakedSession, PartitionRequest, PlannedPartitions, ResponseHead, SessionPartition, WishList,
 };
 use kafka_coordination::{ErrorCode, TopicId, TopicIdPartition, TopicName};
 use proptest::prelude::*;
@@ -81,9 +81,36 @@ impl SessionAndModel {
                     .with_leaked_session(self.model.leaked_session);
                 self.model.stats = FetcherStats::default();
             }
+            Operation::RestoreAny { next, partitions, named, other_name } => {
+                let by_id: BTreeMap<_, _> =
+                    partitions.iter().map(|((id, name, _), _)| (*id, name.clone())).collect();
+                let names: Vec<_> = by_id.into_iter().take(named).chain(other_name).collect();
+                self.restore(next, &partitions, &names);
+            }
             Operation::Clone => self.session = self.session.clone(),
         }
         self.compare();
+    }
+
+    fn restore(
+        &mut self,
+        next: FetchMetadata,
+        partitions: &RequestedPartitions,
+        names: &[(TopicId, String)],
+    ) {
+        let expected = self.model.restore(next, partitions, names);
+        let topics: Vec<TopicName> = partitions.iter().map(|it| it.0.1.as_str().into()).collect();
+        let partitions =
+            partitions.iter().zip(&topics).map(|(&((id, _, partition), params), topic)| {
+                SessionPartition { id, topic, partition, params }
+            });
+        let names: Vec<_> = names.iter().map(|it| (it.0, TopicName::from(it.1.as_str()))).collect();
+        let names = names.iter().map(|(id, name)| (*id, name));
+        let restored = FetcherSession::restore(7, next, partitions, names);
+        assert_eq!(restored.as_ref().err(), expected.as_ref().err());
+        if let Ok(session) = restored {
+            self.session = session.with_leaked_session(self.model.leaked_session);
+        }
     }
 
     /// `None` if the target is a partition of an empty session.

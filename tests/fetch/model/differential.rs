@@ -1,6 +1,6 @@
 //! Differential testing: replays each step of a cache on the reference model, and compares them.
 
-use crate::model::driver::{FinishCall, PartitionToRead, Step, StepOutcome, run};
+use crate::model::driver::{FinishCall, PartitionToRead, Step, StepOutcome, config, run};
 use crate::model::operation::TimedOperation;
 use crate::model::reference::{
     CacheParams, Context, EventCounters, Mark, Model, Response, SessionEntry,
@@ -9,7 +9,7 @@ use crate::model::request::PartitionKey;
 use kafka_coordination::Monotonic;
 use kafka_coordination::fetch::{
     CacheStats, CachedPartition, Change, ChangeTracking, FetchAnswer, Marked, Reported,
-    SessionState,
+    SessionState, ShardRouter,
 };
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
@@ -19,11 +19,21 @@ use std::collections::BTreeMap;
 pub(crate) struct ModelChecker {
     pub(crate) model: Model,
     contexts: BTreeMap<usize, Context>,
+    /// The router of a host that keeps a cache for each shard. It must choose the model's shards.
+    router: ShardRouter,
 }
 
 impl ModelChecker {
     pub(crate) fn new(cache_params: &CacheParams, tracking: ChangeTracking) -> Self {
-        Self { model: Model::new(cache_params, tracking), contexts: BTreeMap::new() }
+        let router = ShardRouter::of_config(&config(cache_params, tracking));
+        let model = Model::new(cache_params, tracking);
+        for shard in 0..model.shards.len() {
+            let (first, end) = model.session_id_range(shard);
+            for id in [-first, first - 1, first, end - 1, end] {
+                assert_eq!(router.shard_of(id), model.shard_of(id), "{id}");
+            }
+        }
+        Self { model, contexts: BTreeMap::new(), router }
     }
 
     /// Replays a step of the cache on the model, and compares the results.
@@ -31,6 +41,8 @@ impl ModelChecker {
         let now = step.now.as_millis();
         match &step.outcome {
             StepOutcome::Begun(begun) => {
+                let id = begun.request.metadata.session_id;
+                prop_assert_eq!(self.router.shard_of(id), self.model.shard_of(id));
                 let context = self.model.begin(&begun.request, now);
                 prop_assert_eq!(context.kind(), begun.kind);
                 prop_assert_eq!(context.error(), begun.error);
@@ -105,7 +117,11 @@ impl ModelChecker {
         let size = Model::response_size(&context, &finished.read_results);
         prop_assert_eq!([size; 2], finished.sizes);
         let new_session_id = finished.response.session_id;
+        let (counter, shard) = (self.model.next_shard, self.model.round_robin_shard());
         let expected = self.model.finish(&context, &finished.read_results, new_session_id, now);
+        if self.model.next_shard != counter {
+            prop_assert_eq!(self.router.next_shard(), shard);
+        }
         let actual = response_of(&finished.response, finished.included.clone());
         prop_assert_eq!(expected, actual);
         Ok(())

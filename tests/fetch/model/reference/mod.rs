@@ -155,7 +155,12 @@ impl Model {
         ((shard * self.ids_per_shard).max(1), (shard + 1) * self.ids_per_shard)
     }
 
-    fn shard_of(&self, id: i32) -> Option<usize> {
+    /// The shard whose turn it is to take a new session.
+    pub(crate) const fn round_robin_shard(&self) -> usize {
+        (self.next_shard & i32::MAX) as usize % self.shards.len()
+    }
+
+    pub(crate) fn shard_of(&self, id: i32) -> Option<usize> {
         (0..self.shards.len()).find(|&shard| {
             let (first, end) = self.session_id_range(shard);
             (first..end).contains(&id)
@@ -457,7 +462,7 @@ impl Model {
             self.counts.rejected += 1;
             return;
         }
-        let round_robin = (self.next_shard & i32::MAX) as usize % self.shards.len();
+        let round_robin = self.round_robin_shard();
         let shard_index = self.only_shard.map_or(round_robin, |shard| shard as usize);
         self.next_shard = self.next_shard.wrapping_add(1);
         let ids = self.session_id_range(shard_index);
