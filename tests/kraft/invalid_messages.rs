@@ -8,8 +8,8 @@ use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::{Candidate, Follower, Prospective, Unattached};
 use kafka_coordination::kraft::log::OffsetAndEpoch;
 use kafka_coordination::kraft::message::{
-    Answer, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchSnapshotRequest, PartitionAnswer,
-    Request, RequestHeader, Response, VoteRequest,
+    Answer, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchSnapshotRequest, Node,
+    PartitionAnswer, Request, RequestHeader, Response, VoteRequest,
 };
 use kafka_coordination::kraft::{ElectionState, Reply};
 
@@ -246,15 +246,25 @@ fn a_replica_without_id_grants_no_vote() {
 /// The replica was the leader before it lost its disk.
 #[test]
 fn a_replica_ignores_its_own_id_as_the_leader_id_of_a_response() {
+    check_that_a_response_names_no_leader(1);
+}
+
+#[test]
+fn a_negative_leader_id_of_a_response_stands_for_no_leader() {
+    check_that_a_response_names_no_leader(-1);
+    check_that_a_response_names_no_leader(-5);
+}
+
+fn check_that_a_response_names_no_leader(id: i32) {
     for epoch in [5, 7] {
         let mut host = Host::unattached();
         host.effects.clear();
         host.tick();
         let (correlation, ..) = host.take_only_request();
         let body = empty_fetch_response(None);
-        let (error, leader_id) = (ErrorCode::NotLeaderOrFollower, Some(1));
+        let (error, leader_id) = (ErrorCode::NotLeaderOrFollower, Some(id));
         let partition = PartitionAnswer { error, leader_id, epoch, body };
-        let nodes = vec![node(1)];
+        let nodes = vec![Node { id, ..node(1) }];
         let response = Answer { error: ErrorCode::None, partition: Some(partition), nodes };
         host.respond(correlation, Response::Fetch(response));
         assert_eq!(host.replica.fatal(), None);

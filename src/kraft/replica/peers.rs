@@ -182,6 +182,9 @@ impl Replica {
         // It does not lead and cannot follow itself, so it treats the leader as unknown. Kafka
         // terminates on such a response until another leader is elected.
         let leader_id = leader_id.filter(|leader| Some(*leader) != self.config.quorum.local_id);
+        // A negative id stands for no leader, as in Kafka. It would displace the real leader of the
+        // epoch, and below -1 a restart could not read the election state.
+        let leader_id = leader_id.filter(|leader| *leader >= 0);
         let resolve_endpoints = |replica: &Self| {
             let endpoints = endpoints(&replica.config.listener);
             match leader_id {

@@ -19,10 +19,14 @@ impl Host<'_> {
     }
 
     pub(super) fn execute_effect(&mut self, effect: ReplicaEffect) {
+        self.effects.push(effect.clone());
         match effect {
             ReplicaEffect::Persist(persist) => {
                 let before = self.disk.election.as_ref().map_or(0, ElectionState::epoch);
                 assert!(persist.election.epoch() >= before, "the epoch went back");
+                let file = persist.election.to_file(persist.version);
+                let stored = ElectionState::from_file(file.as_bytes()).map(|it| it.leader_id());
+                assert_eq!(stored, Ok(persist.election.leader_id()), "a restart misreads {file}");
                 self.disk.election = Some(persist.election);
             }
             ReplicaEffect::Send { correlation, to, request } => {
@@ -31,6 +35,7 @@ impl Host<'_> {
             ReplicaEffect::Reply { request, reply } => {
                 assert!(self.pending_requests.remove(&request), "{request:?} has two responses");
                 self.check_reply(&reply);
+                self.check_response(reply);
             }
             ReplicaEffect::Append(batch) => {
                 assert_eq!(batch.base_offset, self.disk.end_offset(), "a gap in the log");

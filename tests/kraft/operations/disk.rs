@@ -3,7 +3,7 @@
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex, OffsetAndEpoch};
 use kafka_coordination::kraft::message::{BatchContent, LogBatch};
 use kafka_coordination::kraft::voters::VoterSet;
-use kafka_coordination::kraft::{ElectionState, Storage};
+use kafka_coordination::kraft::{Discard, ElectionState, Recovery, Storage};
 use std::collections::BTreeMap;
 
 #[derive(Default)]
@@ -54,6 +54,7 @@ impl Disk {
     /// Recovers the storage. A log that ends before the latest snapshot restarts at the snapshot's
     /// end offset.
     pub(super) fn open(&mut self) -> Storage {
+        let (recovered, discard) = self.recover();
         let latest = self.snapshots.last_key_value().map(|(id, _)| *id);
         if let Some(latest) = latest.filter(|latest| *latest > self.end()) {
             self.delete_before(latest);
@@ -66,7 +67,30 @@ impl Disk {
         }
         self.snapshots.keys().for_each(|id| log.add_snapshot(*id));
         self.log.iter().for_each(|batch| log.append(batch.last_offset, batch.epoch));
-        Storage { election: self.election.clone(), log, control: self.control_log() }
+        let control = self.control_log();
+        assert_eq!((&recovered.election, &recovered.log), (&self.election, &log));
+        assert!(recovered.control.voter_sets().eq(control.voter_sets()));
+        assert!(recovered.control.kraft_versions().eq(control.kraft_versions()));
+        // This disk deletes in one step, so a crash leaves nothing obsolete.
+        let keeps_all = match discard {
+            Discard::Nothing => true,
+            Discard::Before(_) => false,
+            Discard::WholeLog(snapshot) => self.log.is_empty() && Some(snapshot) == latest,
+        };
+        assert!(keeps_all, "{discard:?} for {log:?}");
+        Storage { election: self.election.clone(), log, control }
+    }
+
+    /// What the crate's own recovery makes of this disk.
+    fn recover(&self) -> (Storage, Discard) {
+        let mut recovery = Recovery::new(VoterSet::empty());
+        for (id, records) in &self.snapshots {
+            recovery.add_snapshot(*id, records.clone()).expect("the replica has accepted it");
+        }
+        for batch in &self.log {
+            recovery.add_batch(batch).expect("the replica has appended it");
+        }
+        recovery.finish(self.election.clone())
     }
 }
 

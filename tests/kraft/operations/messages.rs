@@ -1,8 +1,8 @@
 //! Generates arbitrary requests and responses of peers, and passes them to the replica.
 
+use super::values::snapshot_size;
 use super::{Host, LISTENER};
 use bytes::Bytes;
-use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
 use kafka_coordination::kraft::message::{
     Answer, BatchContent, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchRecordsRequest,
@@ -10,6 +10,10 @@ use kafka_coordination::kraft::message::{
     PartitionAnswer, Request, RequestHeader, Response, VoteRequest,
 };
 use kafka_coordination::kraft::voters::{ListenerName, SupportedVersions};
+use kafka_coordination::{ErrorCode, RequestId};
+
+/// The highest version of any request between replicas.
+const LATEST_VERSION: i16 = 18;
 
 impl Host<'_> {
     pub(super) fn receive_request(&mut self) {
@@ -17,74 +21,87 @@ impl Host<'_> {
         let header = RequestHeader {
             cluster_id: if self.input.one_in_17() { Some("other") } else { Some("cluster") },
             is_metadata_partition: !self.input.one_in_17(),
-            version: i16::from(self.input.byte() % 20),
+            version: i16::from(self.input.byte() % 64).min(LATEST_VERSION + 1),
             listener: ListenerName::new(if self.input.one_in_17() { "X" } else { LISTENER }),
         };
         let (sender, receiver, epoch) =
             (self.input.replica_key(), self.input.replica_key(), self.arbitrary_epoch());
         let voter = self.input.one_in_17().then_some(receiver);
         let leader_endpoints = self.input.endpoints(sender.id);
-        match self.input.below(6) {
+        let request = match self.input.below(6) {
             0 | 1 => {
                 let (log_end, is_pre_vote) = (self.arbitrary_log_end(), self.input.boolean());
-                let request = VoteRequest { voter, candidate: sender, epoch, log_end, is_pre_vote };
-                self.replica.handle_vote(id, &header, &request, &mut self.input, self.now);
+                Request::Vote(VoteRequest { voter, candidate: sender, epoch, log_end, is_pre_vote })
             }
             2 => {
                 let leader_id = sender.id;
                 let request = BeginQuorumEpochRequest { voter, leader_id, epoch, leader_endpoints };
-                let (random, now) = (&mut self.input, self.now);
-                self.replica.handle_begin_quorum_epoch(id, &header, &request, random, now);
+                Request::BeginQuorumEpoch(request)
             }
             3 => {
                 let preferred_candidates =
                     (0..self.input.byte()).map(|_| self.input.replica_key()).collect();
-                let leader_id = sender.id;
-                let request = EndQuorumEpochRequest {
-                    leader_id,
+                Request::EndQuorumEpoch(EndQuorumEpochRequest {
+                    leader_id: sender.id,
                     epoch,
                     preferred_candidates,
                     leader_endpoints,
-                };
-                let (random, now) = (&mut self.input, self.now);
-                self.replica.handle_end_quorum_epoch(id, &header, &request, random, now);
+                })
             }
-            4 => {
-                let log_end = self.arbitrary_log_end();
-                let request = FetchRecordsRequest {
-                    replica: sender,
-                    leader_epoch: epoch,
-                    log_end,
-                    max_wait_ms: self.input.i32_near(500),
-                    max_bytes: self.input.i32_near(1),
-                    high_watermark: match self.input.below(3) {
-                        0 => KnownHighWatermark::Unsupported,
-                        1 => KnownHighWatermark::Unknown,
-                        _ => KnownHighWatermark::At(
-                            self.input.value_near(self.observed.high_watermark),
-                        ),
-                    },
-                };
-                let contains_offset = |batch: &&LogBatch| {
-                    (batch.base_offset..=batch.last_offset).contains(&log_end.offset)
-                };
-                let batch = self.disk.log.iter().find(contains_offset);
-                let base = batch.map_or(log_end.offset, |batch| batch.base_offset);
-                let (random, now) = (&mut self.input, self.now);
-                self.replica.handle_fetch(id, &header, &request, base, random, now);
+            4 => Request::Fetch(FetchRecordsRequest {
+                replica: sender,
+                leader_epoch: epoch,
+                log_end: self.arbitrary_log_end(),
+                max_wait_ms: self.input.i32_near(500),
+                max_bytes: self.input.i32_near(1),
+                high_watermark: match self.input.below(3) {
+                    0 => KnownHighWatermark::Unsupported,
+                    1 => KnownHighWatermark::Unknown,
+                    _ => {
+                        KnownHighWatermark::At(self.input.value_near(self.observed.high_watermark))
+                    }
+                },
+            }),
+            _ => Request::FetchSnapshot(FetchSnapshotRequest {
+                replica: sender,
+                leader_epoch: epoch,
+                snapshot: self.replica.log().latest_snapshot().unwrap_or(OffsetAndEpoch::BOOTSTRAP),
+                position: self.input.value_near(0),
+                max_bytes: self.input.i32_near(10),
+            }),
+        };
+        self.pass_request(id, &header, &request);
+    }
+
+    fn pass_request(&mut self, id: RequestId, header: &RequestHeader<'_>, request: &Request) {
+        let fetch_offset =
+            if let Request::Fetch(fetch) = request { fetch.log_end.offset } else { 0 };
+        let contains_offset =
+            |batch: &&LogBatch| (batch.base_offset..=batch.last_offset).contains(&fetch_offset);
+        let batch = self.disk.log.iter().find(contains_offset);
+        let base = batch.map_or(fetch_offset, |batch| batch.base_offset);
+        let is_value = header.is_metadata_partition
+            && header.version >= LATEST_VERSION
+            && header.listener == self.config.listener
+            && base == fetch_offset;
+        if let Some(cluster_id) = header.cluster_id.filter(|_| is_value && self.passes_values) {
+            return self.pass_value(id, cluster_id, request);
+        }
+        let (replica, random, now) = (&mut self.replica, &mut self.input, self.now);
+        match request {
+            Request::Vote(vote) => replica.handle_vote(id, header, vote, random, now),
+            Request::BeginQuorumEpoch(begin) => {
+                replica.handle_begin_quorum_epoch(id, header, begin, random, now);
             }
-            _ => {
-                let latest = self.replica.log().latest_snapshot();
-                let request = FetchSnapshotRequest {
-                    replica: sender,
-                    leader_epoch: epoch,
-                    snapshot: latest.unwrap_or(OffsetAndEpoch::BOOTSTRAP),
-                    position: self.input.value_near(0),
-                    max_bytes: self.input.i32_near(10),
-                };
-                let (random, now) = (&mut self.input, self.now);
-                self.replica.handle_fetch_snapshot(id, &header, &request, Some(9), random, now);
+            Request::EndQuorumEpoch(end) => {
+                replica.handle_end_quorum_epoch(id, header, end, random, now);
             }
+            Request::Fetch(fetch) => replica.handle_fetch(id, header, fetch, base, random, now),
+            Request::FetchSnapshot(fetch) => {
+                let size = snapshot_size(fetch.snapshot);
+                replica.handle_fetch_snapshot(id, header, fetch, size, random, now);
+            }
+            other => panic!("{other:?} has no header"),
         }
     }
 
@@ -153,6 +170,9 @@ impl Host<'_> {
                 let PartitionAnswer { error, leader_id, epoch, .. } = partition;
                 let leader_endpoints = self.input.endpoints(leader_id.unwrap_or(2));
                 Response::UpdateVoter { error, leader_id, epoch, leader_endpoints }
+            }
+            Request::AddVoter(_) | Request::RemoveVoter(_) if self.passes_values => {
+                Response::VoterChange(self.input.error())
             }
             Request::AddVoter(_) => Response::AddVoter(self.input.error()),
             Request::RemoveVoter(_) => Response::RemoveVoter(self.input.error()),

@@ -1,12 +1,14 @@
 //! Arbitrary inputs to one replica, decoded from bytes: arbitrary responses from peers, slow I/O, a
 //! clock that goes backwards, crashes. The invariants of a single replica are checked: nothing
 //! panics, the state in each message is durable, no vote or commit is rolled back, the log matches
-//! its `LogIndex`, every request gets one response, and an idle replica has a deadline.
+//! its `LogIndex`, every request gets one response, and an idle replica has a deadline. The calls that
+//! spare a host its own code give the results of that code.
 
 mod checks;
 mod disk;
 mod input;
 mod messages;
+mod values;
 
 use bytes::Bytes;
 use disk::Disk;
@@ -14,14 +16,15 @@ use input::Input;
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, OffsetAndEpoch};
 use kafka_coordination::kraft::message::{
-    Acknowledge, AddVoter, Node, RemoveVoter, Request, UpdateVoter,
+    Acknowledge, AddVoter, AddVoterRequest, Node, RemoveVoter, Request, UpdateVoter,
+    UpdateVoterRequest,
 };
 use kafka_coordination::kraft::voters::{
     DirectoryId, Endpoint, Endpoints, KRaftVersion, ListenerName, ReplicaKey, SupportedVersions,
     VoterSet,
 };
 use kafka_coordination::kraft::{
-    Correlation, DescribeVersion, QuorumConfig, Replica, ReplicaConfig, UpgradeMode,
+    Correlation, DescribeVersion, QuorumConfig, Replica, ReplicaConfig, ReplicaEffect, UpgradeMode,
 };
 use kafka_coordination::{Monotonic, Timestamp};
 use std::collections::{BTreeSet, VecDeque};
@@ -75,11 +78,22 @@ struct Host<'a> {
     reported_high_watermark: i64,
     notified_epoch: i32,
     is_stopped: bool,
+    /// Whether the host calls `handle_request` wherever that can express the request.
+    passes_values: bool,
+    /// All effects so far.
+    effects: Vec<ReplicaEffect>,
 }
 
 /// Feeds a replica the inputs that `bytes` encodes, then advances time until it is idle.
 pub(crate) fn run_input(bytes: &[u8]) {
-    let mut host = Host::new(Input(bytes));
+    let [by_api, by_value] = [false, true].map(|passes_values| run(bytes, passes_values));
+    for index in 0..by_api.len().max(by_value.len()) {
+        assert_eq!(by_value.get(index), by_api.get(index), "`handle_request` has another effect");
+    }
+}
+
+fn run(bytes: &[u8], passes_values: bool) -> Vec<ReplicaEffect> {
+    let mut host = Host::new(Input(bytes), passes_values);
     host.execute_effects();
     while !host.input.0.is_empty() && !host.is_stopped {
         host.step();
@@ -87,6 +101,7 @@ pub(crate) fn run_input(bytes: &[u8]) {
         host.check();
     }
     host.run_until_idle();
+    host.effects
 }
 
 fn observe(replica: &Replica) -> ObservedState {
@@ -101,7 +116,7 @@ fn observe(replica: &Replica) -> ObservedState {
 }
 
 impl<'a> Host<'a> {
-    fn new(mut input: Input<'a>) -> Self {
+    fn new(mut input: Input<'a>, passes_values: bool) -> Self {
         let key = ReplicaKey::new(1, DirectoryId::from_u128(0xd1).expect("not zero"));
         let quorum = QuorumConfig {
             local_id: (!input.one_in_17()).then_some(1),
@@ -144,6 +159,8 @@ impl<'a> Host<'a> {
             reported_high_watermark: 0,
             notified_epoch: 0,
             is_stopped: false,
+            passes_values,
+            effects: Vec::new(),
         }
     }
 
@@ -178,6 +195,7 @@ impl<'a> Host<'a> {
                 self.now = Monotonic::from_millis(self.input.value_near(self.now.as_millis()));
                 self.replica.handle_timeout(&mut self.input, self.now);
             }
+            26 if self.input.one_in_6() => self.receive_api_versions(),
             _ => self.advance_time(),
         }
     }
@@ -264,6 +282,22 @@ impl<'a> Host<'a> {
         let acknowledge =
             if self.input.boolean() { Acknowledge::Appended } else { Acknowledge::Committed };
         let (which, min_version) = (self.input.below(3), i16::from(self.input.one_in_17()));
+        if let Some(cluster_id) = cluster_id.filter(|_| self.passes_values)
+            && (which != 0 || acknowledge == Acknowledge::Appended)
+        {
+            let supported_versions = SupportedVersions::new(min_version, 1).expect("a range");
+            let request = match which {
+                0 => Request::AddVoter(AddVoterRequest { timeout_ms: 1_000, voter, endpoints }),
+                1 => Request::RemoveVoter(voter),
+                _ => Request::UpdateVoter(UpdateVoterRequest {
+                    leader_epoch,
+                    voter,
+                    endpoints,
+                    supported_versions,
+                }),
+            };
+            return self.pass_value(id, cluster_id, &request);
+        }
         let (random, now) = (&mut self.input, self.now);
         match which {
             0 => {
