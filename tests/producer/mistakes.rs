@@ -183,6 +183,25 @@ fn a_refusal_that_has_ended_is_no_sign_of_a_missing_check() {
     assert!(without_host_mistakes(|| states.append(Origin::Client).push(&second)).is_ok());
 }
 
+#[test]
+fn only_a_clients_batch_gets_the_warnings_that_a_leader_could_avoid() {
+    for origin in [Origin::Client, Origin::Coordinator, Origin::Replication, Origin::RaftLeader] {
+        let mut log = Log::new(ProducerConfig::default());
+        log.now = TODAY.as_millis();
+        let _ = log.states.refuse(&data_batch(1, 0, 0, 0, 0), ErrorCode::KafkaStorageError, TODAY);
+        // It follows records that the state has not seen, overtakes a refusal, and is old.
+        let (outcome, calls) =
+            host_mistakes(|| log.append(origin, None, &data_batch(1, 0, 1, 1, 5)));
+        assert_eq!(outcome, AppendOutcome::Accepted);
+        let all = [
+            "ProducerStates::replay",
+            "ProducerStates::check_order",
+            "ProducerConfig::recommended",
+        ];
+        assert_eq!(calls, if origin == Origin::Client { &all[..] } else { &[] }, "{origin:?}");
+    }
+}
+
 /// A log whose only transaction has its marker at offset 1.
 fn log_with_marker() -> Log {
     let mut log = Log::without_verification();
