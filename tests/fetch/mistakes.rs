@@ -164,6 +164,24 @@ fn a_withheld_backlog_needs_a_revisit_only_with_change_tracking() {
 }
 
 #[test]
+fn once_a_read_has_had_records_only_a_new_session_is_checked() {
+    for (is_new_session, expected) in [(false, &[][..]), (true, &["PartitionRead::with_revisit"])] {
+        let mut run = Run::new(Some(Mistake::NoRevisit), ChangeTracking::On, 10);
+        run.drain();
+        run.append(600);
+        run.fetch(false);
+        // The next request lists both partitions, and the first one then takes all the room.
+        run.high_watermarks[0] += 3_000;
+        if is_new_session {
+            run.session.handle_error();
+        }
+        let (received, calls) = host_mistakes(|| run.drain());
+        assert_eq!(received, 4_020);
+        assert_eq!(calls, expected);
+    }
+}
+
+#[test]
 fn a_fetcher_that_may_stop_below_the_high_watermark_causes_no_warning() {
     let read_committed: fn(&mut FetchRequest<'_>) = |it| it.profile.read_committed = true;
     for prepare in [read_committed, |it| it.fetcher = FetcherKind::Follower] {
@@ -207,6 +225,19 @@ fn a_clock_that_stands_still_keeps_new_clients_out_and_is_named_once() {
     assert_eq!(run(125_000), (50, vec![]));
     assert_eq!(run(1), (0, vec![]), "the cache is full of sessions that are not stale yet");
     assert_eq!(run(0), (0, vec!["pass the time of one Clock".into()]));
+}
+
+#[test]
+fn a_clock_is_named_only_after_a_thousand_requests_and_a_refusal() {
+    for (slots, silent_requests) in [(10, 1_000), (1_100, 1_100)] {
+        let mut broker = Broker::with_one_shard(slots, 120_000);
+        let request = fetch(0, 0).with_partition(FOO, 0);
+        let mut warnings_in = |requests| {
+            let serve = |_| _ = broker.serve(&request, |_| at_hwm(0));
+            host_mistakes(|| (0..requests).for_each(serve)).1.len()
+        };
+        assert_eq!([warnings_in(silent_requests), warnings_in(1)], [0, 1], "{slots} slots");
+    }
 }
 
 #[test]

@@ -13,6 +13,7 @@ use kafka_coordination::kraft::voters::{KRaftVersion, VoterNode, VoterSet};
 
 const TIMESTAMP: Timestamp = Timestamp::from_millis(5);
 
+#[derive(Clone, PartialEq)]
 struct Model {
     static_voters: VoterSet,
     /// The voter sets and the levels that were read, in the order of the log.
@@ -269,7 +270,9 @@ fn a_control_log_agrees_with_a_list_of_its_records_under_any_calls() {
         let mut run = Run::new(seed);
         for _ in 0..30 {
             run.check_queries();
+            let (log, model) = (run.log.clone(), run.model.clone());
             run.step();
+            assert_eq!(run.log == log, run.model == model);
         }
     }
 }

@@ -25,6 +25,10 @@ pub(crate) struct Model {
     pub(crate) leaked_session: LeakedSession,
     /// The counters, without the number of partitions.
     pub(crate) stats: FetcherStats,
+    /// Whether the last request has had neither a response nor an error.
+    pub(crate) is_in_flight: bool,
+    /// Whether an incremental request was built while another was in flight.
+    pub(crate) has_missed_outcome: bool,
 }
 
 /// The result of `build`: Kafka's `FetchRequestData`.
@@ -44,6 +48,8 @@ impl Model {
             names: BTreeMap::new(),
             leaked_session,
             stats: FetcherStats::default(),
+            is_in_flight: false,
+            has_missed_outcome: false,
         }
     }
 
@@ -120,6 +126,8 @@ impl Model {
     ) -> RequestData {
         let mut requested: Vec<(NameKey, PartitionData)> = Vec::new();
         let mut names = BTreeMap::new();
+        self.has_missed_outcome |= self.is_in_flight && self.next.epoch > 0;
+        self.is_in_flight = true;
         let mut request_data = RequestData {
             can_use_topic_ids: requested_partitions.iter().all(|((id, ..), _)| *id != NO_ID),
             ..RequestData::default()
@@ -179,6 +187,7 @@ impl Model {
     ) -> ResponseVerdict {
         let (verdict, next) = self.verdict_and_next(header, topics);
         self.next = next;
+        self.is_in_flight = false;
         *match verdict {
             ResponseVerdict::Opened => &mut self.stats.sessions_opened,
             ResponseVerdict::Sessionless => &mut self.stats.sessionless_responses,

@@ -1,5 +1,6 @@
 //! Compares `FetcherSession` with a reference model, over random sequences of operations.
 
+use crate::events::host_mistakes;
 use crate::fetcher::fixture::{
     NO_ID, PartitionKey, TOPIC_ID_A, TOPIC_ID_B, TopicEntry, at_offset, keys,
 };
@@ -23,6 +24,14 @@ struct SessionAndModel {
 
 impl SessionAndModel {
     fn run(&mut self, operation: Operation) {
+        let was_warned = self.model.has_missed_outcome;
+        let ((), warnings) = host_mistakes(|| self.call(operation));
+        let is_warned = self.model.has_missed_outcome && !was_warned;
+        assert_eq!(warnings, is_warned.then_some("FetcherSession::handle_error").as_slice());
+        self.compare();
+    }
+
+    fn call(&mut self, operation: Operation) {
         match operation {
             Operation::Build(requested_partitions) => self.build(&requested_partitions),
             Operation::BuildByTopic(topics) => self.build_by_topic(&topics),
@@ -65,6 +74,7 @@ impl SessionAndModel {
             Operation::Error => {
                 self.session.handle_error();
                 self.model.next.epoch = 0;
+                self.model.is_in_flight = false;
                 self.model.stats.failed_requests += 1;
             }
             Operation::Close => {
@@ -80,6 +90,8 @@ impl SessionAndModel {
                     .expect("every state of a session can be restored")
                     .with_leaked_session(self.model.leaked_session);
                 self.model.stats = FetcherStats::default();
+                self.model.is_in_flight = false;
+                self.model.has_missed_outcome = false;
             }
             Operation::RestoreAny { next, partitions, named, other_name } => {
                 let by_id: BTreeMap<_, _> =
@@ -89,7 +101,6 @@ impl SessionAndModel {
             }
             Operation::Clone => self.session = self.session.clone(),
         }
-        self.compare();
     }
 
     fn restore(
