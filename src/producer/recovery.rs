@@ -211,6 +211,7 @@ impl ProducerStates {
     /// Replaces all producers and transactions with the contents of the snapshot at `offset`.
     /// Expired producers are skipped, unless they have an open transaction. Returns the number of
     /// skipped producers. With [`ExpiryTime::Append`](super::ExpiryTime::Append) none has expired.
+    /// An entry with a negative id is no producer, and is ignored.
     ///
     /// A snapshot has only the timestamps of the records. So at the [limit on
     /// producers](super::ProducerConfig::with_producers_max), a loaded producer of old records is
@@ -230,7 +231,8 @@ impl ProducerStates {
         let mut table = ProducerTable::with_capacity(entries.size_hint().0, self.config.hash_seed);
         let mut ongoing = Vec::new();
         let mut replayed_time = NOTHING_REPLAYED;
-        for snapshot_entry in entries {
+        // A batch with a negative id has no producer, and must not count as the retry of another.
+        for snapshot_entry in entries.filter(|it| it.producer_id >= 0) {
             check_entry(&snapshot_entry, offset)?;
             let producer_id = snapshot_entry.producer_id;
             let entry = ProducerEntry::from(&snapshot_entry);

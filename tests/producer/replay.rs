@@ -5,9 +5,9 @@ use crate::log::{
 };
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
-    Content, ExpiryTime, FirstSequence, MAX_SEQUENCE, MarkerKind, MissingSnapshots,
-    ProducerAppendError, ProducerBatch, ProducerConfig, ProducerStates, RebuildStep, ReloadFrom,
-    increment,
+    Content, ExpiryTime, FirstSequence, MAX_SEQUENCE, MarkerKind, MissingSnapshots, Origin,
+    ProducerAppendError, ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict,
+    RebuildStep, ReloadFrom, SnapshotEntry, increment,
 };
 
 const DAY_MS: i64 = 86_400_000;
@@ -81,6 +81,17 @@ fn a_batch_may_begin_below_the_map_end_offset_only_where_the_state_has_seen_noth
         states.truncate_fully(5);
         assert_eq!(states.replay(&data_batch(2, 0, 0, 9, 0), NOW), Ok(None));
     }
+}
+
+#[test]
+fn a_snapshot_entry_with_a_negative_id_makes_no_producer() {
+    let mut log = Log::new(ProducerConfig::recommended());
+    log.states.replay(&transactional(data_batch(1, 0, 0, 0, 0)), NOW).unwrap();
+    let entry = SnapshotEntry { producer_id: -1, ..snapshot_entries(&log.states)[0] };
+    assert_eq!(log.states.load_snapshot(1, [entry], NOW), Ok(0));
+    let verdict = log.states.append(Origin::Client).push(&data_batch(-1, 0, 0, 0, 1));
+    assert_eq!(verdict, Ok(ProducerVerdict::NoProducer));
+    assert_eq!(log.states.last_stable_offset(1, 0), 1);
 }
 
 #[test]

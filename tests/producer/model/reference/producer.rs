@@ -139,7 +139,7 @@ impl Producer {
     /// Why an import rejects this producer. Only `load_snapshot` can have added such a one.
     pub(crate) fn import_error(&self) -> Option<ProducerStateError> {
         let (producer_id, epoch) = (self.id, self.epoch);
-        if producer_id < 0 || epoch < -1 {
+        if epoch < -1 {
             return Some(ProducerStateError::Producer { producer_id, epoch });
         }
         let is_invalid = |it: &&CachedBatch| it.last_sequence < -1 || it.offset_delta < 0;

@@ -93,10 +93,11 @@ impl Reference {
         offset: i64,
         entries: &[SnapshotEntry],
     ) -> Result<usize, ProducerLoadError> {
-        check_snapshot(offset, entries)?;
+        let entries: Vec<_> = entries.iter().filter(|it| it.producer_id >= 0).copied().collect();
+        check_snapshot(offset, &entries)?;
         self.clear(offset, offset);
         self.batches_end_offset = offset;
-        for entry in entries {
+        for entry in &entries {
             self.add_stored(Producer::loaded(entry), self.append_time_of(entry.timestamp));
             self.remember_timestamp(entry.timestamp);
         }
