@@ -442,3 +442,21 @@ fn a_snapshot_installation_completes_after_an_epoch_change() {
     assert_eq!(host.replica.fatal(), None);
     assert!(host.effects.contains(&ReplicaEffect::LoadSnapshot(SNAPSHOT)), "{:?}", host.effects);
 }
+
+/// Only a faulty leader offers a snapshot whose epoch is below that of committed records.
+#[test]
+fn a_download_that_a_local_snapshot_has_superseded_is_not_installed() {
+    for makes_snapshot in [false, true] {
+        let (mut host, snapshot) = (Host::follower(), OffsetAndEpoch::new(50, 3));
+        host.fetch(2, empty_fetch_response(Some(10)));
+        host.fetch(2, FetchedRecords { snapshot: Some(snapshot), ..empty_fetch_response(None) });
+        let (correlation, ..) = next_request(&mut host);
+        if makes_snapshot {
+            assert!(host.replica.snapshot_made(OffsetAndEpoch::new(10, 4)));
+        }
+        let body = FetchedSnapshot { snapshot, size: 3, position: 0, bytes: "all".into() };
+        host.respond(correlation, response_from_leader(body));
+        let ends = [ReplicaEffect::InstallSnapshot(snapshot), ReplicaEffect::DropSnapshot];
+        assert_eq!(ends.map(|it| host.effects.contains(&it)), [!makes_snapshot, makes_snapshot]);
+    }
+}

@@ -149,7 +149,11 @@ impl Replica {
         download.position = end;
         self.host_calls.made(Call::ReadForReply);
         self.push_effect(ReplicaEffect::WriteSnapshot(bytes));
-        if end == size {
+        if end == size && !self.log.is_behind(snapshot) {
+            // The state machine has made a later snapshot meanwhile. The host would delete its log
+            // for this one, while the replica keeps its own.
+            self.discard_snapshot_download();
+        } else if end == size {
             self.snapshot_download = None;
             self.start_log_change(ReplicaEffect::InstallSnapshot(snapshot));
         }
