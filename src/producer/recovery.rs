@@ -1,6 +1,6 @@
 //! Snapshots, truncation, and rebuilding the state from a snapshot and the log after it.
 
-use crate::events::info;
+use crate::events::{info, warn};
 use crate::sort::{sort, sort_by_key};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -211,7 +211,7 @@ impl ProducerStates {
     /// Replaces all producers and transactions with the contents of the snapshot at `offset`.
     /// Expired producers are skipped, unless they have an open transaction. Returns the number of
     /// skipped producers. With [`ExpiryTime::Append`](super::ExpiryTime::Append) none has expired.
-    /// An entry with a negative id is no producer, and is ignored.
+    /// An entry with a negative id is no producer, and is ignored with a warning.
     ///
     /// A snapshot has only the timestamps of the records. So at the [limit on
     /// producers](super::ProducerConfig::with_producers_max), a loaded producer of old records is
@@ -231,8 +231,13 @@ impl ProducerStates {
         let mut table = ProducerTable::with_capacity(entries.size_hint().0, self.config.hash_seed);
         let mut ongoing = Vec::new();
         let mut replayed_time = NOTHING_REPLAYED;
-        // A batch with a negative id has no producer, and must not count as the retry of another.
-        for snapshot_entry in entries.filter(|it| it.producer_id >= 0) {
+        let mut ignored = 0_usize;
+        for snapshot_entry in entries {
+            // A batch with a negative id has no producer, and must not count as the retry of another.
+            if snapshot_entry.producer_id < 0 {
+                ignored += 1;
+                continue;
+            }
             check_entry(&snapshot_entry, offset)?;
             let producer_id = snapshot_entry.producer_id;
             let entry = ProducerEntry::from(&snapshot_entry);
@@ -254,6 +259,9 @@ impl ProducerStates {
             return Err(ProducerLoadError::DuplicateTransaction {
                 first_offset: duplicate.first_offset,
             });
+        }
+        if ignored > 0 {
+            warn!(offset, ignored, "snapshot entries with a negative producer id are ignored");
         }
         let expiry_cutoff = self.expiry_cutoff(now);
         let is_expired = |timestamp| expiry_cutoff.is_some_and(|cutoff| timestamp <= cutoff);

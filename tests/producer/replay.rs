@@ -1,5 +1,6 @@
 //! The replay of a log without snapshots, and the recommended config.
 
+use crate::events::events;
 use crate::log::{
     AppendOutcome, Log, data_batch, marker, snapshot_entries, transactional, with_timestamp,
 };
@@ -88,7 +89,11 @@ fn a_snapshot_entry_with_a_negative_id_makes_no_producer() {
     let mut log = Log::new(ProducerConfig::recommended());
     log.states.replay(&transactional(data_batch(1, 0, 0, 0, 0)), NOW).unwrap();
     let entry = SnapshotEntry { producer_id: -1, ..snapshot_entries(&log.states)[0] };
-    assert_eq!(log.states.load_snapshot(1, [entry], NOW), Ok(0));
+    let events = events(|| assert_eq!(log.states.load_snapshot(1, [entry], NOW), Ok(0)));
+    assert_eq!(
+        events,
+        ["WARN snapshot entries with a negative producer id are ignored offset=1 ignored=1"]
+    );
     let verdict = log.states.append(Origin::Client).push(&data_batch(-1, 0, 0, 0, 1));
     assert_eq!(verdict, Ok(ProducerVerdict::NoProducer));
     assert_eq!(log.states.last_stable_offset(1, 0), 1);
