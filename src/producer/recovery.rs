@@ -211,7 +211,7 @@ impl ProducerStates {
     /// Replaces all producers and transactions with the contents of the snapshot at `offset`.
     /// Expired producers are skipped, unless they have an open transaction. Returns the number of
     /// skipped producers. With [`ExpiryTime::Append`](super::ExpiryTime::Append) none has expired.
-    /// An entry with a negative id is no producer, and is ignored with a warning.
+    /// An otherwise valid entry with a negative id is no producer, and is ignored with a warning.
     ///
     /// A snapshot has only the timestamps of the records. So at the [limit on
     /// producers](super::ProducerConfig::with_producers_max), a loaded producer of old records is
@@ -233,12 +233,14 @@ impl ProducerStates {
         let mut replayed_time = NOTHING_REPLAYED;
         let mut ignored = 0_usize;
         for snapshot_entry in entries {
+            // This check covers ignored entries too: an invalid one marks a stored checkpoint that
+            // lacks the state of its log, and must not be restored.
+            check_entry(&snapshot_entry, offset)?;
             // A batch with a negative id has no producer, and must not count as the retry of another.
             if snapshot_entry.producer_id < 0 {
                 ignored += 1;
                 continue;
             }
-            check_entry(&snapshot_entry, offset)?;
             let producer_id = snapshot_entry.producer_id;
             let entry = ProducerEntry::from(&snapshot_entry);
             if let Some(first_offset) = entry.current_transaction() {

@@ -93,8 +93,8 @@ impl Reference {
         offset: i64,
         entries: &[SnapshotEntry],
     ) -> Result<usize, ProducerLoadError> {
+        check_snapshot(offset, entries)?;
         let entries: Vec<_> = entries.iter().filter(|it| it.producer_id >= 0).copied().collect();
-        check_snapshot(offset, &entries)?;
         self.clear(offset, offset);
         self.batches_end_offset = offset;
         for entry in &entries {
@@ -205,7 +205,10 @@ fn check_snapshot(offset: i64, entries: &[SnapshotEntry]) -> Result<(), Producer
                 offset,
             });
         }
-        for earlier in &entries[..index] {
+        if producer_id < 0 {
+            continue;
+        }
+        for earlier in entries[..index].iter().filter(|it| it.producer_id >= 0) {
             if earlier.producer_id == producer_id {
                 return Err(ProducerLoadError::DuplicateProducer { producer_id });
             }
