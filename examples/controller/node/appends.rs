@@ -85,6 +85,8 @@ impl Node {
         let records = partition.records.as_deref().unwrap_or_default();
         let values = record_values(records)?;
         let count = i64::try_from(values.len()).unwrap_or(i64::MAX);
+        // These records are checked against no state. A host that checks them must wait for
+        // `LeaderChanged` and take its epoch, since a new leader's state can lack committed records.
         let (epoch, now) = (self.replica.epoch(), self.clock.monotonic());
         let last_offset = self.replica.prepare_append(epoch, values, now).map_err(error_code)?;
         self.replica.schedule_append(now).map_err(error_code)?;
@@ -100,6 +102,7 @@ impl PendingAppends {
         let high_watermark = replica.log().high_watermark();
         while let Some(first) = self.0.front() {
             let response = if leader_epoch != Some(first.epoch) {
+                // Another leader's record can have taken the offset, below the high watermark too.
                 response(replica, ErrorCode::NotLeaderOrFollower, -1)
             } else if first.last_offset < high_watermark {
                 response(replica, ErrorCode::None, first.base_offset)
