@@ -5,7 +5,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TypeVar
 
@@ -25,6 +25,8 @@ FEW = 30
 OUTAGE_SECONDS = 5
 # Clients time out several times, but Java and kafka-python give no record up yet.
 UNWRITABLE_SECONDS = 100
+# A broker may queue the records of an outage's first five seconds. Three times as many mean that it queues retries.
+UNWRITABLE_LIMITS = dict.fromkeys((Flaw.STORED_ANYWAY, Flaw.DUPLICATED), round(3 * 5 / TRICKLE_SECONDS))
 BACKLOG_PRODUCERS, BACKLOG_PARTITIONS = 8, 32
 BACKLOG_RECORDS, BACKLOG_RECORD_BYTES = 625, 40_000
 # Many keys make large requests. With few, a producer has several batches of one partition in flight.
@@ -263,6 +265,8 @@ class Situation:
     variants: list[Variant]
     # The flaws that timing decides on any broker, so that one run with Kafka may lack them.
     by_chance: Callable[[Variant], list[Flaw]] = lambda _: []
+    # The highest counts of flaws that pass, also if Kafka has the flaw.
+    limits: dict[Flaw, int] = field(default_factory=dict, hash=False)
 
 
 def by_chance_in_restart(variant: Variant) -> list[Flaw]:
@@ -300,7 +304,7 @@ GIVING_UP = [
 
 RESTART = Situation("restart", restart, USUAL, by_chance_in_restart)
 BACKLOG = Situation("backlog", backlog, UNEXPIRING)
-UNWRITABLE = Situation("unwritable", unwritable, VARIANTS, by_chance_in_outage)
+UNWRITABLE = Situation("unwritable", unwritable, VARIANTS, by_chance_in_outage, UNWRITABLE_LIMITS)
 LARGE_FIRST = Situation("large-first", partial(too_large, is_first=True), USUAL, by_chance_in_refusal)
 LARGE_LATER = Situation("large-later", partial(too_large, is_first=False), USUAL, by_chance_in_refusal)
 RECREATION = Situation("recreation", recreation, USUAL, by_chance_in_recreation)

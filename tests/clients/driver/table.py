@@ -101,7 +101,11 @@ def _run(
 
 def _worse(situation: Situation, variant: Variant, outcome: Outcome, recorded: dict[str, Outcome]) -> list[str]:
     kafka = recorded.get(cell_name(situation, variant))
-    return outcome.worse_than(kafka, situation.by_chance(variant)) if kafka else ["nothing is recorded of Kafka"]
+    if not kafka:
+        return ["nothing is recorded of Kafka"]
+    limits = situation.limits.items()
+    excess = [f"over {most} {flaw.value}" for flaw, most in limits if outcome.flaws.get(flaw, 0) > most]
+    return outcome.worse_than(kafka, situation.by_chance(variant)) + excess
 
 
 def markdown() -> str:
