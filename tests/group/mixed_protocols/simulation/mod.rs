@@ -445,7 +445,12 @@ impl Simulation {
                 self.invalid_request(client(client_index), kind)
             }
             Op::AdvanceClock(ms) => self.advance(ms.into()),
-            Op::SkewWallClock(ms) => self.clock_skew_ms = i64::from(ms) * 100,
+            Op::SkewWallClock(ms) => {
+                // Repeated steps at one monotonic time are what a stopped monotonic clock looks like,
+                // and the coordinator rightly warns of that.
+                self.advance(1);
+                self.clock_skew_ms = i64::from(ms) * 100;
+            }
             Op::WriteSucceeds => self.complete_write(None),
             Op::WriteFails(code) => {
                 let codes = [ErrorCode::NotEnoughReplicas, ErrorCode::MessageTooLarge];

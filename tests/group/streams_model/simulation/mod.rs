@@ -274,6 +274,8 @@ impl Simulation {
             Op::InvalidRequest(index, kind) => self.send_invalid(client(index), kind),
             Op::AdvanceClock(ms) => self.advance_clock(ms.into()),
             Op::SkewWallClock(ms) => {
+                // Repeated steps at one monotonic time would be named as a stopped clock.
+                self.advance_clock(1);
                 self.clock_skew_ms = self.clock_skew_ms.saturating_add(ms.into());
             }
             Op::WriteSucceeds => self.complete_append(Ok(())),
