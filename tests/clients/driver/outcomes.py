@@ -31,12 +31,13 @@ class Flaw(str, Enum):
     SKIPPED = "skipped"
     READ_AGAIN = "read again"
     ERRORS = "errors"
+    CONNECTION_ERRORS = "connection errors"
 
 
 # An application that stops with Kafka is better off with these flaws, and after any time.
 LESSER_FLAWS = {
     Flaw.PRODUCER_STOPS: (Flaw.FAILED, Flaw.FAILED_LATER),
-    Flaw.CONSUMER_STOPS: (Flaw.SKIPPED, Flaw.READ_AGAIN, Flaw.ERRORS),
+    Flaw.CONSUMER_STOPS: (Flaw.SKIPPED, Flaw.READ_AGAIN, Flaw.ERRORS, Flaw.CONNECTION_ERRORS),
 }
 
 
@@ -90,6 +91,7 @@ def outcome_of(application: Application, course: Course, logs: list[list[int]], 
     read = Counter(number for number in application.read if number >= first_kept)
     is_reading = application.is_subscribed and Flaw.CONSUMER_STOPS not in course.stopped
     expected = application.delivered & stored.keys() if is_reading else set()
+    connection_errors = sum(error.startswith("KafkaConnectionError(") for error in application.errors)
     counts = dict.fromkeys(course.stopped, 1) | {
         Flaw.FAILED: sum(number < course.first_later for number in application.failed),
         Flaw.FAILED_LATER: sum(number >= course.first_later for number in application.failed),
@@ -100,7 +102,8 @@ def outcome_of(application: Application, course: Course, logs: list[list[int]], 
         Flaw.REORDERED: sum(_overtaken(log, application.senders) for log in logs),
         Flaw.SKIPPED: sum(number >= first_kept for number in expected - read.keys()),
         Flaw.READ_AGAIN: sum(count > max(stored[number], 1) for number, count in read.items()),
-        Flaw.ERRORS: len(application.errors),
+        Flaw.ERRORS: len(application.errors) - connection_errors,
+        Flaw.CONNECTION_ERRORS: connection_errors,
     }
     errors = [*list(application.failed.values())[:1], *application.errors[:1]]
     return Outcome({flaw.value: count for flaw, count in counts.items() if count}, round(course.seconds), errors)

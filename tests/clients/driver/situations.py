@@ -275,7 +275,9 @@ def by_chance_in_restart(variant: Variant) -> list[Flaw]:
     unacknowledged = [] if variant.is_acknowledged else [Flaw.LOST]
     # sarama has a circuit breaker for each partition, which stays open for ten seconds.
     broken = [Flaw.FAILED_LATER] if variant.kind == SARAMA else []
-    return [Flaw.READ_AGAIN, *retried, *unacknowledged, *broken]
+    # While no broker listens, kafka-python's `poll` raises if its search for the coordinator awaits a failed refresh.
+    refused = [Flaw.CONNECTION_ERRORS] if variant.kind == KAFKA_PYTHON else []
+    return [Flaw.READ_AGAIN, *retried, *unacknowledged, *broken, *refused]
 
 
 def by_chance_in_outage(variant: Variant) -> list[Flaw]:
