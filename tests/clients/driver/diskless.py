@@ -70,6 +70,8 @@ class S3:
                 raise Failed(f"MinIO did not start; {process.last_output()}")
             time.sleep(0.1)
         proxy = ThreadingHTTPServer(("127.0.0.1", 0), self._handler())
+        # With the default backlog of five, most of a new broker's concurrent gets wait seconds for a connection.
+        proxy.socket.listen(socket.SOMAXCONN)
         # A broker that is fenced exits in the middle of its requests.
         proxy.handle_error = lambda *_: self.requests.update(["interrupted"])
         threading.Thread(target=proxy.serve_forever, daemon=True).start()

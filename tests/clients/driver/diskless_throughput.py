@@ -12,7 +12,7 @@ from kinds import JAVA, WORK
 from launcher import Launcher
 from process import Process
 from programs import build, limit, run
-from throughput import CONSUMER, PRODUCER, RUN_SECONDS, tool
+from throughput import PRODUCER, RUN_SECONDS, consume_records, tool
 
 LATENCY, RECORD_BYTES, LOW_RATE = 0.05, 1000, 1000
 LOGS = WORK / "throughput"
@@ -50,11 +50,6 @@ def produce(launcher: Launcher, topic: str, count: int, rate: int, batch_bytes: 
     printed = tool(launcher, PRODUCER, *words, *more, *sizes)
     per_second, median, highest = re.findall(r"([\d.]+) records/sec.* (\d+) ms 50th.* (\d+) ms 99th", printed)[-1]
     return float(per_second), median, highest
-
-
-def consume(launcher: Launcher, topic: str, count: int) -> float:
-    words = "--topic", topic, "--num-records", count, "--bootstrap-server", launcher.address
-    return float(tool(launcher, CONSUMER, *words).splitlines()[-1].split(",")[-1])
 
 
 def print_row(*cells: object) -> None:
@@ -100,7 +95,7 @@ def main() -> None:
         # A new broker has no objects in memory.
         launcher = take_over(interval)
         s3.requests.clear()
-        per_second = consume(launcher, topic, records)
+        per_second = consume_records(launcher, topic, records)
         gets = requests(records, per_second)[-1]
         print_row(interval, f"{partitions:,}", "consume", f"{per_second:,.0f}", *[""] * 4, gets, "")
 

@@ -76,10 +76,19 @@ def produce(launcher, topic, options):
 
 
 def consume(launcher, topic, options):
-    words = ["--topic", topic, "--num-records", options.records, "--timeout", 60_000]
+    return consume_records(launcher, topic, options.records)
+
+
+def consume_records(launcher: Launcher, topic: str, count: int) -> float:
+    """Returns the records a second."""
+    words = ["--topic", topic, "--num-records", count, "--timeout", 60_000]
     printed = tool(launcher, CONSUMER, *words, "--bootstrap-server", launcher.address)
+    columns = printed.splitlines()[-1].split(",")
+    # The tool succeeds after its timeout too.
+    if (read := int(columns[4])) < count:
+        sys.exit(f"the consumer has read {read} of {count} records")
     # The last column excludes the time to join the group.
-    return float(printed.splitlines()[-1].split(",")[-1])
+    return float(columns[-1])
 
 
 def tool(launcher, program, *arguments):
