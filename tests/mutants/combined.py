@@ -1,114 +1,117 @@
-"""Builds many mutants into one optimised program, for a suite whose crate is too large for a build of each.
-
-A function gets a copy of its body for each of its mutants, and the variable MUTANT selects one when the tests run.
-"""
+"""Builds the mutants of a suite into one optimised program, and finds those that do not compile."""
 
 import json
-import re
 import subprocess
 import sys
 from collections.abc import Iterator
-from itertools import groupby
 from typing import Any
 
 from suite import Mutant, Suite
+from switches import Place, Source
 
-SELECTOR = """
-fn selected_mutant() -> usize {
-    static SELECTED: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
-    *SELECTED.get_or_init(|| std::env::var("MUTANT").map_or(usize::MAX, |it| it.parse().unwrap()))
-}
-
-enum Either<A, B> { Mutant(A), Others(B) }
-
-impl<A: Iterator, B: Iterator<Item = A::Item>> Iterator for Either<A, B> {
-    type Item = A::Item;
-
-    fn next(&mut self) -> Option<A::Item> {
-        match self { Self::Mutant(it) => it.next(), Self::Others(it) => it.next() }
-    }
-}
-"""
-# The line before each copy of a body, with the number of its mutant if it has one.
-LABEL = re.compile(r"// mutant (\d*)$")
+# The length of `REACHED` in selector.rs.
+NUMBERS = 1 << 16
 
 
-def can_combine(mutant: Mutant) -> bool:
-    """A constant has no body. A leaked item is a mutable reference, and so differs from those of the other copies."""
-    return mutant.entry["function"] is not None and not re.search(r"iter::once.*Box::leak", mutant.entry["replacement"])
+def number_mutants(mutants: list[Mutant]) -> dict[Mutant, int]:
+    """A number seldom changes with another function, so the next build is incremental."""
+    taken: dict[int, Mutant] = {}
+    for mutant in mutants:
+        number = int(mutant.key, 16) % NUMBERS
+        while number in taken:
+            number = (number + 1) % NUMBERS
+        taken[number] = mutant
+    return {mutant: number for number, mutant in taken.items()}
 
 
-def to_range(source: str, span: dict[str, dict[str, int]]) -> tuple[int, int]:
-    lines = source.splitlines(keepends=True)
-    start, end = (sum(map(len, lines[: it["line"] - 1])) + it["column"] - 1 for it in (span["start"], span["end"]))
-    return start, end
+def primary_spans(error: dict[str, Any]) -> Iterator[tuple[str, range]]:
+    """The files and bytes of an error. For one inside a macro, those of the macro's call."""
+    for span in filter(lambda it: it["is_primary"], error["spans"]):
+        while span["expansion"]:
+            span = span["expansion"]["span"]
+        yield span["file_name"], range(span["byte_start"], span["byte_end"])
 
 
-def combine_file(source: str, mutants: dict[int, Mutant]) -> str:
-    def function_of(number: int) -> tuple[int, int]:
-        return to_range(source, mutants[number].entry["function"]["span"])
-
-    combined, position = "", 0
-    for (start, end), numbers in groupby(sorted(mutants, key=function_of), function_of):
-        if start < position:
-            sys.exit(f"a nested function cannot be combined:\n{source[start:end]}")
-        body = start + re.search(r"^[^/\n]*\bfn [^{]*", source[start:end], flags=re.MULTILINE).end()
-        # Each copy of such a function returns another type.
-        is_iterator = "-> impl Iterator" in source[start:body]
-        selected, others = ("crate::Either::Mutant", "crate::Either::Others") if is_iterator else ("", "")
-        copies = f"\n// mutant \n{source[body:end]}"
-        for number in numbers:
-            entry = mutants[number].entry
-            left, right = to_range(source, entry["span"])
-            mutated = f"{selected}({source[body:left]}{entry['replacement']} {source[right:end]})"
-            condition = f"crate::selected_mutant() == {number}"
-            copies = f"\n// mutant {number}\nif {condition} {{ {mutated} }} else {{ {others}({copies}) }}"
-        combined += f"{source[position:body]}{{{copies}}}"
-        position = end
-    # The selector is no `const fn`, and so neither are its callers.
-    return (combined + source[position:]).replace("const fn ", "fn ")
+def contains(outer: range, inner: range) -> bool:
+    return outer.start <= inner.start and inner.stop <= outer.stop
 
 
-def write_combined(suite: Suite, files: set[str], mutants: dict[int, Mutant]) -> None:
-    suite.write_crate()
-    for file in files:
-        path = suite.crate / file
-        of_file = {number: it for number, it in mutants.items() if it.file == file}
-        path.write_text(combine_file(path.read_text(), of_file))
-    with (suite.crate / "src/lib.rs").open("a") as library:
-        library.write(SELECTOR)
+def blame(errors: list[dict[str, Any]], places: dict[Mutant, Place]) -> dict[str, str]:
+    """Returns the new forms of the mutants that have caused these errors."""
+    unviable: dict[str, str] = {}
+    alone: dict[str, str] = {}
+    for file, span in (it for error in errors for it in primary_spans(error)):
+        of_file = {mutant.key: place for mutant, place in places.items() if mutant.file == file}
+        if keys := [key for key, it in of_file.items() if contains(it.mutated, span)]:
+            unviable.update(dict.fromkeys(keys, "unviable"))
+        else:
+            # The switch itself is the cause: it shortens the life of a temporary, for example.
+            keys = [key for key, it in of_file.items() if contains(it.whole, span) or contains(span, it.whole)]
+            alone.update(dict.fromkeys(keys, "alone"))
+    return unviable | alone
 
 
-def mutants_at(suite: Suite, span: dict[str, Any]) -> Iterator[int]:
-    """The mutant in whose copy the compiler's span is, or the call of its macro."""
-    if span["file_name"].startswith("src/"):
-        lines = (suite.crate / span["file_name"]).read_text().splitlines()[: span["line_start"]]
-        label = next(filter(None, map(LABEL.match, reversed(lines))), None)
-        if label and label[1]:
-            yield int(label[1])
-    if span["expansion"]:
-        yield from mutants_at(suite, span["expansion"]["span"])
+class Combined:
+    """The suite's crate with its mutants. The form of each is "switched", "alone" or "unviable"."""
 
+    def __init__(self, suite: Suite, mutants: list[Mutant]) -> None:
+        self._suite = suite
+        self._sources = {it: Source((suite.crate / it).read_bytes()) for it in {it.file for it in mutants}}
+        self.numbers = number_mutants(mutants)
+        self._switches = {it: self._sources[it.file].switch(it, number) for it, number in self.numbers.items()}
+        known = suite.load("forms")
+        self.forms = {it.key: known.get(it.key, "switched" if self._switches[it] else "alone") for it in mutants}
+        if self.forms.keys() - known.keys():
+            self._remove_errors()
+            suite.save("forms", self.forms)
 
-def find_unviable(suite: Suite) -> set[int]:
-    """Some of the mutants that do not compile: one error can hide another."""
-    command = ["cargo", "check", *suite.cargo_options, "--quiet", "--message-format=json"]
-    check = subprocess.run(command, cwd=suite.crate, env=suite.environment, stdout=subprocess.PIPE)
-    messages = (it["message"] for it in map(json.loads, check.stdout.splitlines()) if "message" in it)
-    errors = [it for it in messages if it["level"] == "error"]
-    spans = (span for error in errors for span in error["spans"] if span["is_primary"])
-    unviable = {number for span in spans for number in mutants_at(suite, span)}
-    if check.returncode != 0 and not unviable:
-        sys.exit("".join(it["rendered"] for it in errors) + f"{suite.name}: an error is in no mutant")
-    return unviable
+    def _write(self) -> dict[Mutant, Place]:
+        places: dict[Mutant, Place] = {}
+        switched = [it for it in self._switches if self.forms[it.key] == "switched"]
+        for file, source in self._sources.items():
+            text, of_file = source.rewrite({it: self._switches[it] for it in switched if it.file == file})
+            (self._suite.crate / file).write_bytes(text)
+            places.update(of_file)
+        return places
 
+    def _cargo(self, *arguments: str) -> tuple[str | None, list[dict[str, Any]]]:
+        """Returns the program, if one was built, and the compiler's errors in the code."""
+        suite = self._suite
+        command = ["cargo", *arguments, *suite.cargo_options, "--quiet", "--message-format=json"]
+        run = subprocess.run(command, cwd=suite.crate, env=suite.environment, capture_output=True, text=True)
+        lines = [json.loads(it) for it in run.stdout.splitlines()]
+        errors = [it["message"] for it in lines if it.get("message", {}).get("level") == "error"]
+        # A compiler or a linker that has crashed says nothing about a mutant.
+        if run.returncode != 0 and not any(it["spans"] for it in errors):
+            self._fail(errors, run.stderr)
+        return next((it["executable"] for it in lines if it.get("executable")), None), errors
 
-def combine(suite: Suite, files: set[str], mutants: list[Mutant]) -> dict[int, Mutant]:
-    """Writes the suite's crate with those of the mutants that compile, and returns them by their values of MUTANT."""
-    viable = dict(enumerate(mutants))
-    while True:
-        write_combined(suite, files, viable)
-        unviable = find_unviable(suite)
-        if not unviable:
-            return viable
-        viable = {number: it for number, it in viable.items() if number not in unviable}
+    def _fail(self, errors: list[dict[str, Any]], reason: str) -> None:
+        sys.exit("".join(it["rendered"] for it in errors) + f"{self._suite.name}: {reason}")
+
+    def _remove_errors(self) -> None:
+        """Takes several rounds, since one error can hide another."""
+        while True:
+            places = self._write()
+            _, errors = self._cargo("check")
+            if not errors:
+                return
+            blamed = blame(errors, places)
+            if not blamed:
+                self._fail(errors, "an error is in no mutant")
+            self.forms.update(blamed)
+
+    def build(self) -> str:
+        """Returns the test program with all mutants that are switched."""
+        self._write()
+        program, errors = self._cargo("test", "--no-run")
+        if errors:
+            self._fail(errors, "the tests do not compile")
+        return program
+
+    def build_alone(self, mutant: Mutant) -> str | None:
+        """Returns the program with only this mutant, if it compiles. Optimising would cost more than it saves."""
+        for file, source in self._sources.items():
+            text = source.mutated(mutant).encode() if file == mutant.file else source.text
+            (self._suite.crate / file).write_bytes(text)
+        return self._cargo("test", "--no-run", "--config=profile.dev.package.kafka-coordination.opt-level=0")[0]

@@ -1,9 +1,10 @@
 """A suite of `suites.toml`, and the small crate in which its mutants are built.
 
-Each mutant costs an incremental build, whose time grows with all the code in the crate. So the crate has only the
-modules that the suite needs, and its test programs are modules of the library: one compilation and one link.
+The time of a build grows with all the code in the crate. So the crate has only the modules that the suite needs, and
+its test programs are modules of the library: one compilation and one link.
 """
 
+import json
 import os
 import re
 import shutil
@@ -17,7 +18,7 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 OUTPUT = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / "mutants"
 DEV_DEPENDENCIES = ["allocation-counter", "crc32c", "proptest", "rand_pcg", "serde_json"]
-ATTRIBUTES = r"^(?: *(?:#\[.*|///.*)\n)*"
+ATTRIBUTES = r"^(?: *(?:#\[\w+\(\n(?:    .*\n)+\)\]|#\[.*|///.*)\n)*"
 
 
 @dataclass(frozen=True)
@@ -25,7 +26,7 @@ class Mutant:
     file: str
     # As cargo-mutants prints it, with its line and column.
     name: str
-    # The same without them, as survivors.txt lists it.
+    # The same without them, as the files in survivors/ list it.
     change: str
     # Stays the same while its function does.
     key: str
@@ -46,7 +47,6 @@ class Suite:
     dependencies: list[str] = field(default_factory=list)
     cases: int | None = None
     seeds: int | None = None
-    combine: bool = False
 
     @property
     def directory(self) -> Path:
@@ -58,9 +58,7 @@ class Suite:
 
     @property
     def cargo_options(self) -> list[str]:
-        # With few builds, most of the time goes into the tests.
-        optimised = ["--config=profile.dev.package.kafka-coordination.opt-level=1"] if self.combine else []
-        return ["--lib", "--features=" + ",".join(["serde", *self.features]), *optimised]
+        return ["--lib", "--features=" + ",".join(["serde", *self.features]), "--config=profile.dev.opt-level=1"]
 
     @property
     def environment(self) -> dict[str, str]:
@@ -75,11 +73,21 @@ class Suite:
             "MALLOC_CONF": "thp:always,metadata_thp:always",
             "PROPTEST_DISABLE_FAILURE_PERSISTENCE": "1",
             "PROPTEST_RNG_ALGORITHM": "xs",
-            # For `--fail-fast`, and for panics without a line: a mutant moves the lines below it.
+            # For `--fail-fast`, for selector.rs, and for panics without a line: a mutant moves the lines below it.
             "RUSTC_BOOTSTRAP": "1",
-            "RUSTFLAGS": "--cap-lints=allow -Zlocation-detail=file",
+            "RUSTFLAGS": "--cap-lints=allow -Zlocation-detail=file -Zub-checks=no",
             "RUST_BACKTRACE": "0",
         }
+
+    def load(self, name: str) -> dict[str, str]:
+        path = self.directory / f"{name}.json"
+        return json.loads(path.read_text()) if path.exists() else {}
+
+    def save(self, name: str, by_key: dict[str, str]) -> None:
+        # An interrupted run must leave a whole file.
+        partial = self.directory / f"{name}.partial"
+        partial.write_text(json.dumps(by_key))
+        partial.replace(self.directory / f"{name}.json")
 
     def write_crate(self) -> None:
         shutil.rmtree(self.crate, ignore_errors=True)
@@ -90,7 +98,8 @@ class Suite:
         # The diagrams that the docs include.
         (self.crate / "docs").symlink_to(ROOT / "docs")
         (self.crate / "Cargo.toml").write_text(manifest(DEV_DEPENDENCIES + self.dependencies))
-        declarations = "#[cfg(test)]\nextern crate self as kafka_coordination;\n"
+        shutil.copy(HERE / "selector.rs", self.crate / "src")
+        declarations = "mod selector;\n#[cfg(test)]\nextern crate self as kafka_coordination;\n"
         for program in self.programs:
             declarations += self._copy_program(program)
         for file, pattern in self.modules.items():
@@ -99,7 +108,8 @@ class Suite:
             else:
                 keep_modules(self.crate / file, pattern)
         library = self.crate / "src/lib.rs"
-        library.write_text(library.read_text().replace("#![no_std]", "") + declarations)
+        features = "#![feature(const_eval_select, core_intrinsics)]"
+        library.write_text(library.read_text().replace("#![no_std]", features) + declarations)
 
     def _copy_program(self, program: str) -> str:
         """Copies a test program with the shared support code, and returns its declaration as a module."""
@@ -108,22 +118,32 @@ class Suite:
             shutil.copytree(ROOT / "tests" / folder, copy / folder, copy_function=shutil.copy)
         for file in copy.rglob("*.rs"):
             file.write_text(re.sub(r"\bcrate::", f"crate::{program}_tests::", file.read_text()))
+        # A test may include an example, or the page that prints it.
+        for folder in "docs", "examples":
+            (copy.parent / folder).symlink_to(ROOT / folder)
         root = next(it for it in (copy / program / "main.rs", copy / program / "lib.rs") if it.exists())
         return f'#[cfg(test)]\n#[path = "{root}"]\nmod {program}_tests;\n'
 
 
 def load_suites() -> dict[str, Suite]:
     tables = tomllib.loads((HERE / "suites.toml").read_text())
-    return {name: Suite(name, **table) for name, table in tables.items()}
+    suites = {}
+    for name, table in tables.items():
+        inherited = tables[table.pop("like")] if "like" in table else {}
+        suites[name] = Suite(name, **(inherited | table))
+    return suites
 
 
 def manifest(dev_dependencies: list[str]) -> str:
     """The library's manifest, without the other packages and targets."""
     text = (ROOT / "Cargo.toml").read_text()
+    declared = re.search(r"^\[dev-dependencies\]\n((?:.+\n)*)", text, flags=re.MULTILINE)[1].splitlines()
+    lines = {it.split()[0]: it for it in declared}
     text = re.sub(r"^(default-)?members = \[[^\]]*\]\n", "", text, flags=re.MULTILINE)
     text = re.sub(r"^(\[\[\w+\]\]|\[dev-dependencies\])\n(.+\n)*", "", text, flags=re.MULTILINE)
     text = text.replace("[package]\n", "[package]\nautotests = false\n")
-    return text + "\n[dev-dependencies]\n" + "".join(f"{it}.workspace = true\n" for it in dev_dependencies)
+    needed = [lines.get(it, f"{it}.workspace = true") for it in dev_dependencies]
+    return "\n".join([text, "[dev-dependencies]", *needed, ""])
 
 
 def keep_modules(file: Path, pattern: str) -> None:
