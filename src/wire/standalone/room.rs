@@ -94,7 +94,8 @@ impl Broker {
 
     /// Returns whether a request may append a batch. Otherwise its connection runs again once it may.
     ///
-    /// Deviation: Kafka appends at once, and so stores each retry of a request that has timed out.
+    /// Deviation: Kafka appends at once, and so stores each retry of a request that has timed out,
+    /// unless its producer is idempotent and the retry is detected.
     pub(super) fn await_room(&mut self, connection: &mut Connection, arrival: Arrival) -> bool {
         let limit = self.reached_queue_limit();
         // A client that has reconnected must not overtake the requests of its former connection.
