@@ -3,7 +3,8 @@
 use crate::host::{Fault, Host, RETENTION_MS, with_view};
 use crate::model::{key_of, timestamps_of};
 use crate::operation::GroupKind;
-use kafka_coordination::group::offsets::InspectedOffset;
+use kafka_coordination::Timestamp;
+use kafka_coordination::group::offsets::{InspectOffsets, InspectedOffset};
 use std::collections::BTreeSet;
 
 impl Host {
@@ -14,21 +15,11 @@ impl Host {
         let removed = self.expire_once();
         let after = self.state_machine.inspect();
 
-        let pending_partitions: BTreeSet<_> =
-            before.staged.iter().map(|(_, offset)| key_of(offset)).collect();
         let remaining: BTreeSet<_> = after.committed.iter().map(key_of).collect();
         for offset in &before.committed {
             let kind = groups.get(&*offset.group_id).copied().unwrap_or(GroupKind::None);
-            let is_subscribed = offset.topic.as_ref() == "x"
-                && matches!(
-                    kind,
-                    GroupKind::Classic | GroupKind::Consumer | GroupKind::ClassicRebalancing
-                );
-            let partition_key = key_of(offset);
-            let must_expire = self.is_due(kind, offset)
-                && !is_subscribed
-                && !pending_partitions.contains(&partition_key);
-            if must_expire == remaining.contains(&partition_key) {
+            let must_expire = expiry_time(kind, offset, &before).is_some_and(|it| it <= self.time);
+            if must_expire == remaining.contains(&key_of(offset)) {
                 return Err(format!(
                     "{kind:?} at {}: {offset:?} must expire: {must_expire}",
                     self.time
@@ -60,17 +51,17 @@ impl Host {
         }
     }
 
-    /// Whether the offset's retention has elapsed.
-    fn is_due(&self, kind: GroupKind, offset: &InspectedOffset) -> bool {
-        let (commit_time, expires) = timestamps_of(offset);
-        let since = match kind {
-            GroupKind::ClassicRebalancing => return false,
-            GroupKind::ClassicEmpty(since) => since,
-            GroupKind::ConsumerEmpty(since) => since.max(commit_time.as_millis()),
-            GroupKind::None | GroupKind::Classic | GroupKind::Consumer => commit_time.as_millis(),
-        };
-        expires
-            .map_or(self.time - since >= RETENTION_MS, |expires| self.time >= expires.as_millis())
+    /// Checks that no step has left an offset out of the pass that must expire it.
+    pub(crate) fn check_schedule(&self, offsets: &InspectOffsets) -> Result<(), String> {
+        for offset in &offsets.committed {
+            let kind = self.groups.get(&*offset.group_id).copied().unwrap_or(GroupKind::None);
+            let Some(time) = expiry_time(kind, offset, offsets) else { continue };
+            let time = Timestamp::from_millis(time.max(self.time));
+            if !self.state_machine.due_groups(time).any(|id| id == *offset.group_id) {
+                return Err(format!("{kind:?} is not due at {time:?}, for {offset:?}"));
+            }
+        }
+        Ok(())
     }
 
     /// Runs one expiration pass. Returns the ids of the deleted groups.
@@ -102,4 +93,21 @@ impl Host {
         }
         removed
     }
+}
+
+/// When the offset's retention elapses, unless its group or a pending offset keeps it.
+fn expiry_time(kind: GroupKind, offset: &InspectedOffset, all: &InspectOffsets) -> Option<i64> {
+    if all.staged.iter().any(|(_, pending)| key_of(pending) == key_of(offset)) {
+        return None;
+    }
+    let (commit_time, expires) = timestamps_of(offset);
+    let since = match kind {
+        GroupKind::ClassicRebalancing => return None,
+        GroupKind::Classic | GroupKind::Consumer if &*offset.topic == "x" => return None,
+        GroupKind::ClassicEmpty(since) => since,
+        GroupKind::ConsumerEmpty(since) => since.max(commit_time.as_millis()),
+        GroupKind::None | GroupKind::Classic | GroupKind::Consumer => commit_time.as_millis(),
+    };
+    // A retention that overflows the time never elapses.
+    Some(expires.map_or(since + RETENTION_MS, Timestamp::as_millis)).filter(|&it| it < i64::MAX)
 }

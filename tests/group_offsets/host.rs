@@ -364,6 +364,7 @@ impl Host {
 
     fn check(&mut self) -> Result<(), String> {
         let offsets = self.state_machine.inspect();
+        self.check_schedule(&offsets)?;
         if !self.has_buffered_records {
             let in_flight = self.in_flight.iter().flat_map(|(_, entries)| entries.iter().cloned());
             let log: Vec<_> =

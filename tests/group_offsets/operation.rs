@@ -1,5 +1,6 @@
 //! Random operations on committed offsets.
 
+use crate::host::RETENTION_MS;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -131,7 +132,18 @@ fn operation() -> impl Strategy<Value = Operation> {
 }
 
 pub(crate) fn operations() -> impl Strategy<Value = Vec<Operation>> {
-    vec(operation(), 1..60)
+    // Single operations seldom expire only some offsets of a group, and then roll that back.
+    let failed_expiration = (RETENTION_MS / 2..RETENTION_MS).prop_map(|ms| {
+        vec![
+            Operation::CompleteWrite { succeeds: true },
+            Operation::CompleteWrite { succeeds: true },
+            Operation::AdvanceClock { ms },
+            Operation::ExpireOffsets,
+            Operation::CompleteWrite { succeeds: false },
+        ]
+    });
+    let steps = prop_oneof![20 => vec(operation(), 1), 1 => failed_expiration];
+    vec(steps, 1..60).prop_map(|it| it.concat())
 }
 
 /// The given number of cases, unless `PROPTEST_CASES` is set.

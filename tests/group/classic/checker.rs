@@ -1,13 +1,18 @@
 //! Checks the invariants of classic groups after every call. Their labels, GC-n, are defined in
 //! `src/group/classic/mod.rs`.
 
-use crate::classic::snapshot::{CallSummary, Snapshot};
+use crate::classic::snapshot::{CallSummary, MemberSnapshot, Snapshot};
 use bytes::Bytes;
 use kafka_coordination::group::{ClassicGroupState, JoinAnswer};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The assignments of a generation: by instance id, or by member id for dynamic members.
 pub(crate) type GenerationAssignments = BTreeMap<String, Bytes>;
+
+/// A client changes both timeouts together, since a snapshot shows only one of them.
+pub(crate) const fn session_timeout_ms(rebalance_timeout_ms: i32) -> i32 {
+    10_000 + rebalance_timeout_ms % 10
+}
 
 #[derive(Default)]
 pub(crate) struct Checker {
@@ -19,6 +24,8 @@ pub(crate) struct Checker {
     matching_assignments: BTreeMap<(u64, u64, i32), Vec<GenerationAssignments>>,
     /// The latest allowed end of each group's initial rebalance delay, by group incarnation.
     initial_delay_deadlines: BTreeMap<u64, i64>,
+    /// The last state of each member id that has left its group.
+    former_members: BTreeMap<String, MemberSnapshot>,
 }
 
 impl Checker {
@@ -175,6 +182,34 @@ impl Checker {
             );
         }
         self.check_initial_delay(before.is_in_initial_delay, after, call);
+        self.check_restored_members(before, after, call);
+    }
+
+    /// A member that a failed write restores keeps nothing of the request that replaced it.
+    fn check_restored_members(&mut self, before: &Snapshot, after: &Snapshot, call: &CallSummary) {
+        let lacks = |group: &Snapshot, id: &str| group.members.iter().all(|it| it.id != id);
+        for member in before.members.iter().filter(|it| lacks(after, &it.id)) {
+            self.former_members.insert(member.id.clone(), member.clone());
+        }
+        for member in after.members.iter().filter(|it| lacks(before, &it.id)) {
+            let Some(former) = self.former_members.get(&member.id) else { continue };
+            let deadline = call.now + i64::from(session_timeout_ms(former.rebalance_timeout_ms));
+            assert_eq!(
+                (member.rebalance_timeout_ms, member.session_deadline),
+                (former.rebalance_timeout_ms, Some(deadline)),
+                "{former:?} is restored as {member:?}"
+            );
+            // Its former protocols would otherwise leave the group without a common one (GC-9).
+            let all = before.members.iter().chain(&after.members);
+            let others = all.filter(|it| it.instance_id != member.instance_id);
+            if former
+                .protocols
+                .iter()
+                .any(|name| others.clone().all(|it| it.protocols.contains(name)))
+            {
+                assert_eq!(member.protocols, former.protocols, "{member:?} is restored");
+            }
+        }
     }
 
     /// GC-21: the join phase lasts until all members have joined or the rebalance timeout elapses.

@@ -16,6 +16,7 @@ fn operation() -> impl Strategy<Value = Op> {
         2 => any::<u8>().prop_map(Op::Retry),
         2 => any::<u8>().prop_map(Op::Restart),
         2 => any::<(u8, u8)>().prop_map(|(client, to)| Op::ChangeProtocols(client, to)),
+        1 => any::<(u8, u8)>().prop_map(|(client, to)| Op::FailedRestart(client, to)),
         1 => any::<u8>().prop_map(Op::Leave),
         3 => any::<(u8, u8)>().prop_map(|(client, kind)| Op::InvalidRequest(client, kind)),
         8 => (-50_i16..1_500).prop_map(Op::AdvanceClock),

@@ -2,6 +2,7 @@
 
 use super::host::{GROUP, Host, Partitions, REQUEST, commit, join_heartbeat};
 use bytes::Bytes;
+use kafka_coordination::TopicIdPartition;
 use kafka_coordination::group::{
     ClassicGroupError, ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupEnv, GroupResponse,
     MemberAssignment, SyncGroup,
@@ -19,10 +20,14 @@ fn stable_classic_group(instance_id: &str, topics: &[&str], partitions: Partitio
     host
 }
 
-/// How many partitions a static member owns.
-fn owned_count(host: &mut Host, instance_id: &str) -> usize {
+/// The partitions that a static member owns.
+fn owned_by(host: &mut Host, instance_id: &str) -> Vec<TopicIdPartition> {
     let mut members = host.group().members.into_iter();
-    members.find(|it| it.instance_id.as_deref() == Some(instance_id)).unwrap().assignment.len()
+    members.find(|it| it.instance_id.as_deref() == Some(instance_id)).unwrap().assignment
+}
+
+fn owned_count(host: &mut Host, instance_id: &str) -> usize {
+    owned_by(host, instance_id).len()
 }
 
 /// The only member of the consumer protocol leaves (a downgrade), and another joins (an upgrade).
@@ -43,6 +48,26 @@ fn a_partition_stays_with_its_owner_and_not_with_the_member_that_waits_for_it() 
         host.join("waits", BOTH_TOPICS, &[]);
         downgrade_and_upgrade(&mut host);
         assert_eq!(owned_count(&mut host, owner), 4, "{owner}");
+    }
+}
+
+#[test]
+fn a_partition_stays_with_its_owner_whatever_the_members_want_and_report() {
+    let owned: Partitions<'_> = &[("a", &[0, 1])];
+    for owner in ["!", "~"] {
+        for [owner_topic, other_topic] in [["a", "a"], ["a", "b"], ["b", "a"], ["b", "b"]] {
+            for stale_report in [&[], owned] {
+                let mut host = stable_classic_group(owner, &["a"], owned);
+                host.consumer_heartbeat(&join_heartbeat("m", &["b"]));
+                let before = owned_by(&mut host, owner);
+                host.join(owner, &[owner_topic], owned);
+                host.join("other", &[other_topic], stale_report);
+                downgrade_and_upgrade(&mut host);
+                let case = (owner, owner_topic, other_topic, stale_report);
+                let after = owned_by(&mut host, owner);
+                assert_eq!(after.iter().filter(|it| before.contains(it)).count(), 2, "{case:?}");
+            }
+        }
     }
 }
 

@@ -1,11 +1,14 @@
 //! A simulated stream thread of a Kafka Streams application. It implements only the group protocol.
 
 use kafka_coordination::group::streams::{
-    StreamsHeartbeat, StreamsHeartbeatResponse, Task, TaskOffset, TaskRole, Tasks,
+    EndpointPartitions, StreamsHeartbeat, StreamsHeartbeatResponse, Task, TaskOffset, TaskRole,
+    Tasks,
 };
-use kafka_coordination::group_record::{Endpoint, InternalTopic, StreamsTopology, Subtopology};
+use kafka_coordination::group_record::{InternalTopic, StreamsTopology, Subtopology};
 
 pub(super) const SOURCE_TOPIC: &str = "lines";
+/// A second source, with at most as many partitions. So it can grow while the tasks stay the same.
+pub(super) const SMALL_TOPIC: &str = "titles";
 const REBALANCE_TIMEOUT_MS: i32 = 9_000;
 
 /// The repartition topic and the changelog of a group.
@@ -19,7 +22,7 @@ pub(super) fn topology(group_id: &str) -> StreamsTopology {
     let internal = |name| vec![InternalTopic { name, ..InternalTopic::default() }];
     let split = Subtopology {
         id: "0".into(),
-        source_topics: vec![SOURCE_TOPIC.into()],
+        source_topics: vec![SOURCE_TOPIC.into(), SMALL_TOPIC.into()],
         repartition_sink_topics: vec![repartition.clone()],
         ..Subtopology::default()
     };
@@ -49,7 +52,7 @@ pub(super) struct Client {
     pub(super) epoch: i32,
     pub(super) endpoint_epoch: i32,
     /// The endpoints of the last response that had a list.
-    pub(super) endpoints: Vec<Endpoint>,
+    pub(super) endpoints: Vec<EndpointPartitions>,
     /// The tasks of the last response that had any.
     pub(super) assigned: Tasks,
     /// The assigned tasks, and the tasks that the client has not revoked yet.
@@ -105,7 +108,7 @@ impl Client {
         (self.epoch, self.reported) = (response.member_epoch, Some(sent));
         (self.endpoint_epoch, self.has_lost_response) = (response.endpoint_epoch, false);
         if let Some(list) = response.endpoints {
-            self.endpoints = list.iter().map(|entry| entry.endpoint.clone()).collect();
+            self.endpoints = list.to_vec();
         }
         if let Some(tasks) = response.tasks {
             let is_promoted = |(role, task): &(TaskRole, &Task)| {

@@ -21,8 +21,9 @@ const INPUTS: &[&[Op]] = &[
     &[Leave(STATIC, true), Restart(STATIC, Some(2)), Heartbeat(STATIC)],
     &[Leave(STATIC, false), Leave(DYNAMIC, false), DeleteGroup(GROUP), Restart(STATIC, None)],
     &[Leave(STATIC, false), Leave(DYNAMIC, false), ClassicJoin(GROUP), Restart(STATIC, None)],
-    // The source topic is deleted, and all topics get another partition.
+    // The source topic is deleted, the small topic gets another partition, and the others do.
     &[ChangeTopic(0)],
+    &[ChangeTopic(1)],
     &[ChangeTopic(3)],
     &[SetStandbyReplicas(GROUP, 0)],
     &[SetDescriptionEpoch(GROUP, 2), WriteFails(1)],
@@ -62,5 +63,22 @@ fn a_streams_group_survives_each_input_in_each_gap() {
                 branch.converge();
             });
         }
+    }
+}
+
+/// No later change of a member hides a cache that an input has left stale.
+#[test]
+fn a_stable_streams_group_survives_each_input() {
+    let mut simulation = Simulation::new(Fault::None, 1 << 20, 1);
+    simulation.apply_op(StopGroup(0));
+    simulation.converge();
+    for &input in INPUTS {
+        let mut branch = simulation.clone();
+        run_case(&input, || {
+            for &operation in input {
+                branch.apply_op(operation);
+            }
+            branch.converge();
+        });
     }
 }

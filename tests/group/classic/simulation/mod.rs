@@ -45,6 +45,8 @@ pub(crate) enum Op {
     Restart(u8),
     /// A client changes its supported protocols, starting with its next `JoinGroup`.
     ChangeProtocols(u8, u8),
+    /// In a stable group, a client restarts with other protocols, and the write for its join fails.
+    FailedRestart(u8, u8),
     Leave(u8),
     /// A request that no client should send.
     InvalidRequest(u8, u8),
@@ -259,6 +261,13 @@ impl Simulation {
                 let client = &mut self.clients[client(client_index)];
                 client.protocols = usize::from(to) % PROTOCOLS.len();
                 client.has_synced = false;
+            }
+            Op::FailedRestart(client_index, protocols) => {
+                self.apply_op(Op::Converge);
+                self.apply_op(Op::Restart(client_index));
+                self.apply_op(Op::ChangeProtocols(client_index, protocols));
+                self.apply_op(Op::NextRequest(client_index));
+                self.apply_op(Op::WriteFails(protocols));
             }
             Op::Leave(client_index) => self.leave(client(client_index)),
             Op::InvalidRequest(client_index, kind) => {

@@ -1,7 +1,7 @@
 //! Valid and invalid requests of clients.
 
 use super::{CLIENTS, Client, Fault, PROTOCOLS, RequestType, Simulation, group_of, instance_of};
-use crate::classic::checker::GenerationAssignments;
+use crate::classic::checker::{GenerationAssignments, session_timeout_ms};
 use crate::classic::snapshot::CallSummary;
 use bytes::Bytes;
 use kafka_coordination::RequestId;
@@ -42,6 +42,8 @@ impl Simulation {
         let join_count = &mut self.clients[client].join_count;
         *join_count = join_count.wrapping_add(1);
         self.rng_seed = (client as u64) << 8 | u64::from(*join_count);
+        let extra_ms = i32::from(*join_count % 3);
+        let rebalance_timeout_ms = [20_000, 15_000, 20_000, 0][client / 2] + extra_ms;
         let join = JoinGroup {
             version: [3, 9, 8, 5, 9, 9, 8, 9][client],
             group_id: group_of(client),
@@ -49,8 +51,8 @@ impl Simulation {
             instance_id: instance,
             client_id,
             client_host: "/10.0.0.1",
-            session_timeout_ms: 10_000,
-            rebalance_timeout_ms: [20_000, 15_000, 20_000, 0][client / 2],
+            session_timeout_ms: session_timeout_ms(rebalance_timeout_ms),
+            rebalance_timeout_ms,
             protocol_type: "consumer",
             protocols: &protocols,
         };

@@ -8,7 +8,7 @@ mod load;
 mod requests;
 
 use super::checker::{self, Groups, clear_unpersisted_state, deadlines, groups, without_timers};
-use super::client::{Client, SOURCE_TOPIC};
+use super::client::Client;
 use crate::late_writes::WriteHistory;
 use crate::mixed_protocols::Record;
 use kafka_coordination::group::assignor::AssignorError;
@@ -230,7 +230,7 @@ impl Simulation {
             recorded_outputs: None,
         };
         simulation.call(CallKind::RollbackOrLoad, |it, env| it.loaded_at(0, 0, env));
-        simulation.create_topic(SOURCE_TOPIC, 3);
+        simulation.create_sources(3);
         simulation
     }
 

@@ -255,13 +255,24 @@ impl Simulation {
 
         for client in self.clients.iter().filter(|client| !client.is_stopped) {
             let members = self.current_groups[client.group_id].description.members.iter();
-            let mut endpoints: Vec<_> = members.filter_map(|it| it.user_endpoint.clone()).collect();
+            let inputs = |tasks: &[_]| self.inputs(client.group_id, tasks);
+            let mut endpoints: Vec<_> = members
+                .filter_map(|it| {
+                    Some((
+                        it.user_endpoint.as_ref()?,
+                        inputs(&it.target.active),
+                        inputs(&it.target.standby),
+                    ))
+                })
+                .collect();
             // The list is sorted by endpoint, and not by member id.
             endpoints.sort();
             // A group that never had an endpoint cannot tell a new client that sends epoch 0 from a
             // client with the list of a deleted group of the same id.
             let is_undetectable = endpoints.is_empty() && client.endpoint_epoch == 0;
-            assert!(is_undetectable || client.endpoints == endpoints, "GS-15: {client:?}");
+            let known = client.endpoints.iter();
+            let known = known.map(|it| (&it.endpoint, it.active.clone(), it.standby.clone()));
+            assert!(is_undetectable || known.eq(endpoints), "GS-15: {client:?}");
         }
     }
 
