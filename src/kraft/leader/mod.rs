@@ -390,11 +390,10 @@ impl Leader {
 
     fn advance_high_watermark(&mut self) -> Option<i64> {
         let (leader, flushed) = (self.local.key, self.flushed_offset);
-        let has_unflushed = flushed < Some(self.log_end_offset);
         let end_offsets = self.replicas.voters.iter().map(|voter| {
             let is_leader = voter.state.key.matches(&leader);
             let end = voter.state.end_offset;
-            (if is_leader && has_unflushed { end.min(flushed) } else { end }).unwrap_or(-1)
+            (if is_leader { end.min(flushed) } else { end }).unwrap_or(-1)
         });
         self.high_watermark.advance(end_offsets)
     }

@@ -133,7 +133,7 @@ impl Accumulator {
         // In a new batch the offset deltas, and so the sizes, are smaller.
         let bytes_from_start = if fits { bytes } else { encoded_size(0, &records) };
         let new_batch_bytes = BATCH_HEADER_SIZE.saturating_add(bytes_from_start);
-        if new_batch_bytes > self.max_batch_bytes && (!fits || self.open_batch.is_none()) {
+        if new_batch_bytes > self.max_batch_bytes {
             return Err(ReplicaAppendError::TooLarge {
                 bytes: new_batch_bytes,
                 limit: self.max_batch_bytes,
