@@ -1,13 +1,13 @@
 //! A quorum leader under many requests: the cost of a request does not depend on the number of
 //! other requests.
 
-use crate::host::{Host, header, key};
+use crate::host::{Host, config, header, key, storage};
 use crate::random::ZeroRandom;
 use allocation_counter::measure;
-use kafka_coordination::kraft::ReplicaEffect;
 use kafka_coordination::kraft::message::{
     FetchRecordsRequest, KnownHighWatermark, Request, Response,
 };
+use kafka_coordination::kraft::{ElectionState, ReplicaEffect};
 use kafka_coordination::{ErrorCode, RequestId};
 
 /// The memory allowed for a response, including its slot in the effect queue.
@@ -56,6 +56,15 @@ fn expiring_a_delayed_fetch_allocates_the_same_however_many_are_delayed() {
     }
 }
 
+/// A resigned leader builds its requests in each poll.
+#[test]
+fn handle_timeout_allocates_nothing_before_the_deadline() {
+    let election = ElectionState::with_elected_leader(5, 1, None, []).unwrap();
+    let mut host = Host::start(config(), storage(&[1, 2, 3], &[(9, 5)], election));
+    host.tick();
+    assert_eq!(measure(|| host.advance(1)).count_total, 0);
+}
+
 #[test]
 fn adding_an_unreachable_voter_leaks_no_memory() {
     let mut host = Host::single_voter_leader();
@@ -98,11 +107,12 @@ fn fetches_that_expire_behind_a_waiting_one_leave_no_memory() {
     let mut expire = |count| {
         for _ in 0..count {
             send_delayed_fetch(&mut host, 11, 1);
+            send_delayed_fetch(&mut host, 12, 1);
             host.advance(1);
-            assert_eq!(host.replies().len(), 1);
+            assert_eq!(host.replies().len(), 2);
         }
     };
     expire(10);
-    let memory = measure(|| expire(5_000));
+    let memory = measure(|| expire(2_500));
     assert!(memory.bytes_current < 1_000, "{memory:?}");
 }

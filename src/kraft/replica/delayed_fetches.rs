@@ -84,3 +84,40 @@ impl DelayedFetches {
         fetch
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kraft::log::OffsetAndEpoch;
+    use crate::kraft::message::KnownHighWatermark;
+    use crate::kraft::voters::{ListenerName, ReplicaKey};
+
+    /// A compaction visits all entries, so frequent ones would make expiry quadratic.
+    #[test]
+    fn compactions_visit_at_most_two_entries_for_each_expired_fetch() {
+        let (mut delayed, now) = (DelayedFetches::default(), Monotonic::default());
+        let header = RequestHeader {
+            cluster_id: None,
+            is_metadata_partition: true,
+            version: 18,
+            listener: ListenerName::new("CONTROLLER"),
+        };
+        let request = FetchRecordsRequest {
+            replica: ReplicaKey::without_directory(2),
+            leader_epoch: 1,
+            log_end: OffsetAndEpoch::new(1, 1),
+            max_wait_ms: 500,
+            max_bytes: 1,
+            high_watermark: KnownHighWatermark::Unknown,
+        };
+        let fetch = DelayedFetch { id: RequestId(0), header, request, deadline: now };
+        for _ in 0..100 {
+            delayed.delay(fetch.clone());
+        }
+        let mut lengths = BTreeSet::new();
+        while delayed.pop_expired(now).is_some() {
+            lengths.insert(delayed.fetches.len());
+        }
+        assert!((100..=200).contains(&lengths.iter().sum::<usize>()), "{lengths:?}");
+    }
+}
