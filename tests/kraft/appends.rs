@@ -125,6 +125,16 @@ fn max_batch_bytes_is_enforced_exactly() {
             assert_eq!(prepared, Err(ReplicaAppendError::TooLarge { bytes: 101, limit: 100 }));
         }
     }
+    // A length or an offset delta takes two bytes from 64 on, and three from 8,192 on.
+    let mut host = leader_with_linger();
+    prepare(&mut host, 1).expect("opens a batch");
+    for (count, length, overhead) in
+        [(1, 57, 7), (1, 58, 8), (1, 64, 9), (1, 8_192, 11), (65, 0, 65 * 7 + 1)]
+    {
+        let error =
+            ReplicaAppendError::TooLarge { bytes: 61 + count * length + overhead, limit: 100 };
+        assert_eq!(host.replica.prepare_append(6, records(count, length), host.now), Err(error));
+    }
 }
 
 /// testListenerCommitCallbackAfterLeaderWrite.

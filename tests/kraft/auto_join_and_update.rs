@@ -1,6 +1,7 @@
 //! When a follower sends `AddRaftVoter` and `RemoveRaftVoter` (auto-join), and `UpdateRaftVoter`.
 //! The follower sends at most one such request per period of two fetch timeouts, 4000 ms.
 
+use crate::follower::next_fetch;
 use crate::host::{
     Host, config, empty_fetch_response, endpoints, key, static_storage, storage, voter,
 };
@@ -385,4 +386,18 @@ fn the_add_voter_retry_delay_depends_on_the_error_code() {
             "{error}: {requests:?}"
         );
     }
+}
+
+/// KAFKA-19605.
+#[test]
+fn the_period_sets_no_deadline_but_any_handle_timeout_checks_it() {
+    let (config, disk) = auto_join_setup(&[2, 3]);
+    let mut host = start_follower(config, disk);
+    host.now = host.now.saturating_add(VOTER_CHANGE_PERIOD_MS - 100);
+    let (correlation, ..) = next_fetch(&mut host);
+    host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
+    assert!(next_fetch(&mut host).1.id < 0, "no request to the leader is in flight");
+    assert!(host.replica.next_deadline() > Some(host.now.saturating_add(100)));
+    host.advance(100);
+    assert!(matches!(host.requests()[..], [(2, Request::AddVoter(_))]), "{:?}", host.effects);
 }

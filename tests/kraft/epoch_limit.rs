@@ -106,6 +106,13 @@ fn a_new_replica_catches_up_with_a_quorum_that_is_beyond_the_limit() {
         fence_fetch(&mut observer, MAX_FROM_RESPONSE + 30);
         assert_eq!(observer.replica.epoch(), expected);
     }
+    // However long it waits, it gains at most 2^20 epochs beyond the usual 10,000.
+    let (current, max_step) = (observer.replica.epoch(), 10_000 + (1 << 20));
+    for (step, expected) in [(max_step, 0), (max_step + 1, 0), (max_step, max_step)] {
+        observer.now = observer.now.saturating_add(1 << 40);
+        fence_fetch(&mut observer, current + step);
+        assert_eq!(observer.replica.epoch(), current + expected);
+    }
 }
 
 #[test]

@@ -11,7 +11,7 @@ use kafka_coordination::kraft::inside::EpochState;
 use kafka_coordination::kraft::log::{LogIndex, OffsetAndEpoch};
 use kafka_coordination::kraft::message::KnownHighWatermark::{self, At, Unknown, Unsupported};
 use kafka_coordination::kraft::message::{
-    FetchRecordsRequest, FetchedRecords, PartitionAnswer, RequestHeader, VoteRequest,
+    FetchRecordsRequest, FetchedRecords, PartitionAnswer, RemoveVoter, RequestHeader, VoteRequest,
 };
 use kafka_coordination::kraft::voter_changes::ReplicaState;
 use kafka_coordination::kraft::voters::{Endpoint, ListenerName};
@@ -152,6 +152,26 @@ fn a_leader_bumps_its_epoch_above_the_later_epoch_of_a_fetcher() {
         fetch(&mut host, log_end, 9, 500, Unsupported);
         assert_eq!(host.role_and_epoch(), (ReplicaRole::Leader, expected), "{log_end:?}");
     }
+}
+
+#[test]
+fn a_leader_keeps_its_epoch_for_rare_fetches_before_its_first_commit_and_after_its_removal() {
+    let epoch_after_two_fetches = |mut host: Host, interval_ms| {
+        for ms in [0, interval_ms] {
+            host.advance(ms);
+            fetch(&mut host, (4, 4), 9, 500, Unsupported);
+        }
+        host.replica.epoch()
+    };
+    assert_eq!(epoch_after_two_fetches(Host::single_voter_leader(), 2_000), 10);
+    assert_eq!(epoch_after_two_fetches(Host::single_voter_leader(), 2_001), 6);
+    assert_eq!(epoch_after_two_fetches(Host::leader(), 2_000), 6);
+    let mut host = Host::leader();
+    host.serve_fetch(&fetch_request(2, (13, 6), 6));
+    host.serve_fetch(&fetch_request(3, (13, 6), 6));
+    let (id, request) = (host.request_id(), RemoveVoter { cluster_id: None, voter: key(1) });
+    host.replica.handle_remove_voter(id, &request, &mut ZeroRandom, host.now);
+    assert_eq!(epoch_after_two_fetches(host, 2_000), 6);
 }
 
 #[test]
@@ -335,6 +355,9 @@ fn delayed_fetches_complete_in_order_of_arrival() {
         assert_eq!(immediate_response(&mut host, &delayed_fetch(id)), None);
         replica_ids.push(id);
     }
+    host.replica.prepare_append(6, vec!["record".into()], host.now).expect("is the leader");
+    host.tick();
+    assert_eq!(host.replies(), [], "nothing is written yet");
     append(&mut host, 1);
     let completed: Vec<_> = host
         .effects

@@ -242,6 +242,7 @@ fn each_response_makes_progress_or_backs_off_the_connection() {
         ("records", ok(fetched_records(vec![batch(10, 12, 5)], 10)), 2_000, from_leader(13)),
         ("committed", ok(empty_fetch_response(Some(10))), 2_000, from_leader(10)),
         ("diverging", ok(diverging(7, 4)), 2_000, from_leader(7)),
+        ("gap", ok(fetched_records(vec![batch(11, 12, 5)], 10)), 2_000, bootstrap),
         ("existing snapshot", ok(snapshot(0, 0)), 2_000, from_leader(10)),
         ("snapshot without epoch", ok(snapshot(50, -1)), REMAINING_MS, bootstrap),
         ("snapshot without offset", ok(snapshot(-1, 5)), REMAINING_MS, bootstrap),
@@ -265,6 +266,8 @@ fn each_response_makes_progress_or_backs_off_the_connection() {
         let state = host.replica.inspect().state();
         let EpochState::Follower(follower) = state else { panic!("{case}: {state:?}") };
         assert_eq!(follower.remaining_fetch_ms(host.now), remaining_ms, "{case}");
+        let has_fetched = follower.leader_id() == 2 && remaining_ms == 2_000;
+        assert_eq!(follower.has_fetched_from_leader(), has_fetched, "{case}");
         if case == "diverging" {
             truncate(&mut host);
         }
@@ -414,27 +417,32 @@ fn a_negative_high_watermark_is_unknown() {
 
 #[test]
 fn no_election_starts_during_a_truncation() {
-    let mut host = Host::follower();
-    host.fetch(2, diverging(7, 4));
-    assert!(
-        host.effects.contains(&ReplicaEffect::Truncate { end_offset: 7 }),
-        "{:?}",
-        host.effects
-    );
-    host.effects.clear();
-
-    host.advance(2_000);
-    assert_eq!(host.take_requests(), []);
-    assert_eq!(host.replica.role(), Follower);
-    host.replica.truncated(7, &mut ZeroRandom, host.now);
-    host.tick();
-    host.tick();
-    let votes = host.take_requests();
-    assert!(!votes.is_empty());
-    for (_, _, request) in votes {
+    for role in [Follower, Unattached] {
+        let mut host = Host::follower();
+        host.fetch(2, diverging(7, 4));
         assert!(
-            matches!(request, Request::Vote(vote) if vote.log_end == OffsetAndEpoch::new(7, 4))
+            host.effects.contains(&ReplicaEffect::Truncate { end_offset: 7 }),
+            "{:?}",
+            host.effects
         );
+        if role == Unattached {
+            assert!(!host.grants_vote(3, 6, (0, 0), false));
+        }
+        host.effects.clear();
+
+        host.advance(2_000);
+        assert_eq!(host.take_requests(), []);
+        assert_eq!(host.replica.role(), role);
+        host.replica.truncated(7, &mut ZeroRandom, host.now);
+        host.tick();
+        host.tick();
+        let votes = host.take_requests();
+        assert!(!votes.is_empty());
+        for (_, _, request) in votes {
+            assert!(
+                matches!(request, Request::Vote(vote) if vote.log_end == OffsetAndEpoch::new(7, 4))
+            );
+        }
     }
 }
 

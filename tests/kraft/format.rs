@@ -46,6 +46,7 @@ fn a_dynamic_voter_is_parsed_from_id_host_port_and_directory_id() {
     assert_eq!(node.key, ReplicaKey::new(2, DIRECTORY.parse().unwrap()));
     assert_eq!(node.endpoints.get(&listener()), Some(&Endpoint::new(listener(), "h", 8_020)));
     assert_eq!(node.supported_versions, SupportedVersions::ALL);
+    assert_eq!(voter("0@h:8020:DIR").unwrap().node_id(), 0);
 }
 
 #[test]
@@ -56,6 +57,7 @@ fn each_malformed_voter_string_has_a_specific_error() {
     assert!(matches!(error("x@h:8020:DIR"), ParseVoterError::NodeId(_)));
     assert!(matches!(error("2147483648@h:8020:DIR"), ParseVoterError::NodeId(_)));
     assert_eq!(error("-1@h:8020:DIR"), ParseVoterError::NegativeNodeId { node_id: -1 });
+    assert_eq!(error("-1@"), ParseVoterError::NegativeNodeId { node_id: -1 });
     assert_eq!(error("2@"), ParseVoterError::NoHost);
     assert_eq!(error("2@[::1:8020:DIR"), ParseVoterError::OpenBracket);
     assert_eq!(error("2@h"), ParseVoterError::NoPort);
@@ -132,6 +134,9 @@ fn bootstrap_servers_have_ids_below_minus_one() {
     assert_eq!(all, [(-2, "kafka1", 9_092), (-3, "kafka2", 9_093)]);
     assert!("kafka1".parse::<BootstrapServers>().is_err());
     assert_eq!("[::1]:1".parse(), Ok(Address { host: "::1".into(), port: 1 }));
+    for text in ["h:", "h:x", "h:+1"] {
+        assert_eq!(text.parse::<Address>(), Err(AddressError::Malformed { text: text.into() }));
+    }
 }
 
 /// A node with a controller listener, a broker listener or both, depending on its roles.
@@ -331,7 +336,7 @@ fn an_initial_controller_gets_its_listed_directory_id() {
 
 #[test]
 fn a_controller_outside_the_initial_voters_still_gets_their_voter_set() {
-    let node = NodeConfig { node_id: 7, ..node(ProcessRoles::Controller) };
+    let node = NodeConfig { node_id: 0, ..node(ProcessRoles::Controller) };
     let plan = plan(&request(&node, controllers())).unwrap();
     let metadata_directory = plan.checkpoint_directory().unwrap();
     assert_eq!(metadata_directory.kind, DirectoryKind::DynamicMetadataNonVoter);
@@ -429,6 +434,9 @@ fn kraft_version_must_match_a_static_or_dynamic_quorum() {
         request.kraft_version = Some(level);
         assert_eq!(plan(&request), Err(error));
     }
+    let mut request = request(&static_node, InitialQuorum::NoControllers);
+    request.kraft_version = Some(0);
+    assert_eq!(plan(&request).unwrap().kraft_version, KRaftVersion::V0);
 }
 
 #[test]

@@ -6,16 +6,20 @@ use crate::random::ZeroRandom;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::{Leader, Resigned};
 use kafka_coordination::kraft::Reply;
+use kafka_coordination::kraft::inside::EpochState;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
 use kafka_coordination::kraft::message::{
     FetchSnapshotRequest, KnownHighWatermark, RemoveVoter, Request, Response,
 };
+use kafka_coordination::kraft::voter_changes::ReplicaState;
 
 /// The leader of three voters, which have all acknowledged its epoch.
 fn acknowledged_leader() -> Host {
     let mut host = Host::unattached();
     host.elect(&[2]);
     acknowledge_begin_quorum_epochs(&mut host);
+    let EpochState::Leader(leader) = host.replica.inspect().state() else { panic!() };
+    assert!(leader.voter_states().all(ReplicaState::has_acknowledged));
     host
 }
 

@@ -34,7 +34,7 @@ fn a_fetcher_gets_the_diverging_epoch() {
     let three_epochs = &[(2, 1), (5, 3), (8, 5)];
     let mut with_empty_epoch = log(new(), three_epochs);
     with_empty_epoch.start_epoch(6);
-    let cases: [(LogIndex, (i64, i32), LogPosition); 12] = [
+    let cases: [(LogIndex, (i64, i32), LogPosition); 13] = [
         (log(new(), &[(0, 1)]), (1, 2), Diverging(offset_and_epoch(1, 1))),
         (
             with_snapshot(log(new(), &[(9, 1)]), offset_and_epoch(10, 1)),
@@ -60,6 +60,7 @@ fn a_fetcher_gets_the_diverging_epoch() {
         (log(new(), &[(0, 1)]), (2, 1), Diverging(offset_and_epoch(1, 1))),
         (log(new(), &[(9, 1), (19, 2)]), (11, 1), Diverging(offset_and_epoch(10, 1))),
         (log(new(), &[(4, 1)]), (4, 1), Valid),
+        (log(new(), &[(4, 1)]), (0, 2), Valid),
         (with_empty_epoch, (6, 2), Diverging(offset_and_epoch(3, 1))),
         (
             with_snapshot(log(new(), &[(2, 2), (5, 4)]), offset_and_epoch(3, 2)),
@@ -146,7 +147,9 @@ fn a_snapshot_that_is_ahead_of_the_log_replaces_it() {
         let mut log =
             with_snapshot(log(LogIndex::new(), &[(4, 1), (9, 3)]), offset_and_epoch(5, 1));
         log.set_high_watermark(5);
+        assert_eq!(log.is_behind(snapshot), is_ahead, "{snapshot}");
         log.add_snapshot(snapshot);
+        assert!(!log.is_behind(snapshot), "{snapshot} is no longer new");
         let before = log.clone();
         assert_eq!(log.truncate_to_latest_snapshot(), is_ahead, "{snapshot}");
         if is_ahead {

@@ -8,7 +8,7 @@
 //! | the calls that spare a host its own code; the example host through crashes | `recovery`, `requests`, `example_host` |
 //! | one leader | `leadership`, `appends`, `fetches`, `administration`, `replica_changes`, `resignation` |
 //! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `rejected_changes`, `new_leaders`, `upgrade`, `leader_state` |
-//! | persistent state and formats | `voters`, `control_log`, `log_index`, `records`, `format` |
+//! | persistent state and formats | `quorum_state`, `voters`, `control_log`, `log_index`, `records`, `format` |
 //! | invariants under random input | `voter_invariants`, `leader_invariants`, `change_invariants`, `upgrade_invariants`, `any_input` |
 //! | comparisons with a model | `voter_set_model`, `control_log_model`, `change_model` |
 //!
@@ -62,6 +62,7 @@ mod peer_errors;
 mod peer_requests;
 mod peers;
 mod quorum;
+mod quorum_state;
 #[cfg(feature = "std")]
 mod records;
 mod recovery;

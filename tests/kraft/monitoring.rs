@@ -36,6 +36,17 @@ fn an_election_and_a_resignation_are_logged_and_counted() {
 }
 
 #[test]
+fn only_a_new_leader_counts_as_a_leader_change() {
+    let mut host = Host::follower();
+    host.advance(2_000);
+    assert_eq!((host.replica.role(), host.leader_id()), (ReplicaRole::Prospective, Some(2)));
+    assert!(host.grants_vote(0, 6, (10, 4), false));
+    assert_eq!(host.replica.stats().leader_changes, 0);
+    host.begin_quorum_epoch(0, 6);
+    assert_eq!((host.leader_id(), host.replica.stats().leader_changes), (Some(0), 1));
+}
+
+#[test]
 fn a_follower_logs_voter_changes_and_truncations_but_not_fetches() {
     let mut host = Host::follower();
     assert_eq!(info_events(|| host.fetch(2, fetched_records(Vec::new(), 5))), [""; 0]);

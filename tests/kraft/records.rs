@@ -7,9 +7,10 @@ use kafka_coordination::kraft::log::{
     BatchError, ControlBatch, ControlMessage, ControlRecord, ControlRecordType, EncodeError,
     InvalidControlRecord, LeaderChange, LeaderChangeMessage, MetadataBatches,
     MetadataSnapshotError, RecordEndpoint, RecordError, RecordVoter, SnapshotHeader,
-    SnapshotReader, VotersRecord, encode_control_batch, encode_data_batch, encode_snapshot_footer,
-    encode_snapshot_header, encode_voters,
+    SnapshotReader, VotersRecord, encode_control_batch, encode_data_batch, encode_log_batch,
+    encode_snapshot_footer, encode_snapshot_header, encode_voters,
 };
+use kafka_coordination::kraft::message::{BatchContent, LogBatch};
 use kafka_coordination::kraft::voters::{
     KRaftVersion, ListenerName, ReplicaKey, UnknownKRaftVersion, VoterSet,
 };
@@ -380,6 +381,10 @@ fn a_failed_encode_leaves_the_buffer_unchanged() {
     let overflowing = encode_control_batch(i64::MAX, 1, now, &two_records, &mut out);
     assert_eq!(overflowing, Err(EncodeError::Offsets { base_offset: i64::MAX, count: 2 }));
     assert!(encode_control_batch(0, 1, now, &[], &mut out).is_err());
+    let content = BatchContent::Control(two_records.to_vec());
+    let one_offset = LogBatch { base_offset: 5, last_offset: 5, epoch: 1, content };
+    let mismatched = encode_log_batch(&one_offset, now, &mut out);
+    assert_eq!(mismatched, Err(EncodeError::Offsets { base_offset: 5, count: 2 }));
     assert_eq!(out, [7]);
     // A rejected record leaves the batch unchanged.
     let mut batch = ControlBatch::new(i64::MAX, 1, now, &mut out);

@@ -315,18 +315,18 @@ fn a_snapshot_replaces_the_log() {
 /// Kafka terminates on each of these responses.
 #[test]
 fn chunks_that_were_not_requested_are_ignored() {
-    let other = OffsetAndEpoch::new(51, 5);
+    let other = |error, offset, epoch| {
+        chunk_response(error, Some(2), 5, OffsetAndEpoch::new(offset, epoch))
+    };
     let unrequested = [
         chunk_at(10, 10, 100),
         chunk_at(0, 101, 100),
         chunk_at(0, 0, 100),
         chunk_at(-1, 10, 100),
-        response_from_leader(FetchedSnapshot {
-            snapshot: other,
-            size: 100,
-            position: 0,
-            bytes: Bytes::from_static(b"bytes"),
-        }),
+        other(ErrorCode::None, 51, 5),
+        other(ErrorCode::None, 0, 0),
+        // The error counts, and not the invalid id, which would end the download.
+        other(ErrorCode::InvalidRequest, -1, -1),
     ];
     for response in unrequested {
         let (mut host, correlation) = follower_fetching_snapshot();

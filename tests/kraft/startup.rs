@@ -158,3 +158,21 @@ fn an_empty_log_need_not_be_read_before_the_start() {
     let started = Replica::start(config(), disk, &mut ZeroRandom, Monotonic::from_millis(0));
     assert!(started.is_err());
 }
+
+#[test]
+fn a_control_log_that_is_ahead_of_the_log_prevents_the_start() {
+    let mut disk = storage(&[1, 2, 3], &[(9, 4)], without_leader(5));
+    disk.control.on_data(10, 10).expect("contiguous");
+    let started = Replica::start(config(), disk, &mut ZeroRandom, Monotonic::from_millis(0));
+    assert_eq!(started.err(), Some(StartReplicaError::ControlLog { read: 11, end_offset: 10 }));
+}
+
+#[test]
+fn node_ids_start_at_0() {
+    for (id, starts) in [(-1, false), (0, true)] {
+        let (mut config, disk) = (config(), storage(&[2, 3], &[], without_leader(0)));
+        config.quorum.local_id = Some(id);
+        let started = Replica::start(config, disk, &mut ZeroRandom, Monotonic::from_millis(0));
+        assert_eq!(started.is_ok(), starts, "{id}");
+    }
+}

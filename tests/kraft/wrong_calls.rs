@@ -14,7 +14,7 @@ use kafka_coordination::kraft::message::{
     Response,
 };
 use kafka_coordination::kraft::voters::{KRaftVersion, ListenerName, VoterSet};
-use kafka_coordination::kraft::{ElectionState, ReplicaEffect, Storage};
+use kafka_coordination::kraft::{ElectionState, Fatal, ReplicaEffect, Storage};
 use kafka_coordination::{ErrorCode, Timestamp};
 
 const SNAPSHOT: OffsetAndEpoch = OffsetAndEpoch::new(50, 5);
@@ -89,6 +89,9 @@ fn a_snapshot_with_a_later_epoch_than_its_last_record_is_refused() {
     for snapshot in [OffsetAndEpoch::new(10, 4), OffsetAndEpoch::new(11, 6)] {
         assert_eq!(mistakes(|| assert!(host.replica.snapshot_made(snapshot))), NONE);
     }
+    let mut refuse = |snapshot| mistakes(|| assert!(!host.replica.snapshot_made(snapshot)));
+    assert_eq!(refuse(OffsetAndEpoch::new(10, 4)), NONE, "a later snapshot has overtaken it");
+    assert_eq!(refuse(OffsetAndEpoch::new(14, 6)), ["Replica::may_make_snapshot"]);
 }
 
 #[test]
@@ -119,6 +122,7 @@ fn a_report_below_the_delivery_is_named_only_if_it_repeats_without_progress() {
         mistakes(|| offsets.iter().for_each(|offset| host.acknowledge_delivery(*offset)))
     };
     assert_eq!(report(&[1, 1, 1, 2, 2, 2, 3, 4]), NONE);
+    assert_eq!(report(&[4; 5]), NONE);
     assert_eq!(report(&[3; 4]), ["Replica::applied"]);
     assert_eq!(report(&[3; 1_000]), ["Replica::applied"]);
 }
@@ -127,28 +131,30 @@ fn a_report_below_the_delivery_is_named_only_if_it_repeats_without_progress() {
 fn a_flush_report_that_matches_no_effect_is_named() {
     let report = |offsets: &[i64]| {
         let mut host = Host::follower();
+        host.fetch(2, FetchedRecords { records: vec![batch_at(10)], ..empty_fetch_response(None) });
         host.tick();
         let (correlation, ..) = host.take_only_request();
-        let records = vec![batch_at(10), batch_at(11)];
+        let records = (11..20).map(batch_at).collect();
         let response =
             fetch_response(2, 5, FetchedRecords { records, ..empty_fetch_response(None) });
         host.replica.handle_response(correlation, response, &mut ZeroRandom, host.now);
         let effects: Vec<_> = std::iter::from_fn(|| host.replica.poll_effect()).collect();
-        assert!(effects.contains(&ReplicaEffect::Flush { end_offset: 12 }));
+        assert!(effects.contains(&ReplicaEffect::Flush { end_offset: 20 }));
         mistakes(|| {
-            for offset in offsets {
-                host.replica.flushed(*offset, &mut ZeroRandom, host.now);
-            }
-            for _ in 0..120 {
-                host.advance(100);
+            for step in 0..5 {
+                if let Some(offset) = offsets.get(step) {
+                    host.replica.flushed(*offset, &mut ZeroRandom, host.now);
+                }
+                host.advance(2_500);
             }
         })
     };
-    assert_eq!(report(&[12]), NONE);
-    assert_eq!(report(&[11, 12]), NONE, "a report may be partial");
+    assert_eq!(report(&[20]), NONE);
+    assert_eq!(report(&[12, 14, 16, 18, 20]), NONE, "a report may be partial");
     assert_eq!(report(&[]), NONE, "a disk may be slow");
-    assert_eq!(report(&[11]), ["Replica::flushed"]);
-    assert_eq!(report(&[13]), ["Replica::flushed"]);
+    assert_eq!(report(&[19]), ["Replica::flushed"]);
+    assert_eq!(report(&[19; 5]), ["Replica::flushed"]);
+    assert_eq!(report(&[21]), ["Replica::flushed"]);
 }
 
 #[test]
@@ -227,17 +233,20 @@ fn a_start_with_a_later_epoch_in_the_log_than_in_the_election_state_gives_a_warn
 
 #[test]
 fn a_leader_that_keeps_sending_empty_chunks_of_a_snapshot_is_named() {
-    let mut host = Host::follower();
-    let named = mistakes(|| {
-        serve_for_seconds(&mut host, |request| {
-            if matches!(request, Request::FetchSnapshot(_)) {
-                return chunk(b"");
-            }
-            let snapshot = Some(SNAPSHOT);
-            fetch_response(2, 5, FetchedRecords { snapshot, ..empty_fetch_response(None) })
-        });
-    });
-    assert_eq!(named, ["ReplicaEffect::Reply"]);
+    let send = |bytes| {
+        let mut host = Host::follower();
+        mistakes(|| {
+            serve_for_seconds(&mut host, |request| {
+                if matches!(request, Request::FetchSnapshot(_)) {
+                    return chunk(bytes);
+                }
+                let snapshot = Some(SNAPSHOT);
+                fetch_response(2, 5, FetchedRecords { snapshot, ..empty_fetch_response(None) })
+            });
+        })
+    };
+    assert_eq!(send(b"too long"), NONE, "it is refused, but lacks no bytes");
+    assert_eq!(send(b""), ["ReplicaEffect::Reply"]);
 }
 
 #[test]
@@ -324,6 +333,15 @@ fn an_installed_snapshot_without_voters_is_named() {
 }
 
 #[test]
+fn an_installed_snapshot_with_two_voter_sets_stops_the_replica() {
+    let mut host = Host::follower();
+    download(&mut host);
+    let records = [1, 2].map(|id| ControlRecord::Voters(VoterSet::new([voter(id)])));
+    host.replica.snapshot_installed(SNAPSHOT, records.into(), &mut ZeroRandom, host.now);
+    assert_eq!(host.replica.fatal(), Some(&Fatal::SnapshotMissing { offset: 50 }));
+}
+
+#[test]
 fn a_voter_without_an_endpoint_for_the_listener_is_named() {
     let run = |listener: &str, voters: &[i32]| {
         let mut config = config();
@@ -335,6 +353,7 @@ fn a_voter_without_an_endpoint_for_the_listener_is_named() {
     assert_eq!(run("CONTROLLER", &[1, 2, 3]), NONE);
     assert_eq!(run("controller", &[1]), NONE, "the only voter connects to no other");
     assert_eq!(run("controller", &[1, 2, 3]), ["ReplicaConfig::listener"]);
+    assert_eq!(run("controller", &[2, 3]), ["ReplicaConfig::listener"], "it may become a voter");
 }
 
 /// A host whose timer has run in time gets five seconds for the next call too.
