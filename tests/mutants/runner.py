@@ -46,6 +46,8 @@ def run_tests(program: str, names: list[str], cpu_seconds: int, environment: dic
     killed_by = os.WTERMSIG(status) if os.WIFSIGNALED(status) else None
     if killed_by in (signal.SIGINT, signal.SIGTERM) or (killed_by == signal.SIGKILL and seconds < 0.7 * cpu_seconds):
         sys.exit("the tests were killed from outside, which says nothing about the mutant")
+    if not re.search(r"^running [1-9]", output, flags=re.MULTILINE):
+        sys.exit(f"{output}no test has started, which says nothing about the mutant")
     return Run(status == 0, seconds, output)
 
 
@@ -67,9 +69,6 @@ class Runner:
             self._seconds[name] = run.cpu_seconds
             for number in {NO_MUTANT, *map(int, re.findall(r"reached mutant (\d+)", run.output))}:
                 self._reaching[number].append(name)
-        quick = [name for name, seconds in self._seconds.items() if seconds < BATCH_SECONDS]
-        if failed := self._first_failure(program, quick, NO_MUTANT):
-            sys.exit(f"{suite.name}: {failed} fails without a mutant if it shares its process")
         print(f"{suite.name}: {len(self._seconds)} tests pass in {sum(self._seconds.values()):.1f} s. The slowest:")
         for name, seconds in Counter(self._seconds).most_common(10):
             print(f"  {seconds:5.2f} s  {name}", flush=True)
@@ -86,14 +85,19 @@ class Runner:
 
     def _first_failure(self, program: str, names: list[str], number: int) -> str | None:
         for batch in self._batches(names):
-            # A mutant without a switch is in a program that is not optimised.
-            slowdown = 50 if number == NO_MUTANT else 5
-            limit = math.ceil(0.8 + slowdown * sum(self._seconds[it] for it in batch))
-            run = run_tests(program, batch, limit, self._environment | {"MUTANT": str(number)})
-            if not run.has_passed:
-                # The last test that has started, since a crash reports none.
-                return re.findall(r"^test (\S+) (?:- should panic )?\.\.\. ", run.output, flags=re.MULTILINE)[-1]
+            if not self._fails(program, batch, number):
+                continue
+            # Tests of two programs can fail in one process without a mutant: each sets the global subscriber.
+            for name in batch:
+                if len(batch) == 1 or self._fails(program, [name], number):
+                    return name
         return None
+
+    def _fails(self, program: str, names: list[str], number: int) -> bool:
+        # A mutant without a switch is in a program that is not optimised.
+        slowdown = 50 if number == NO_MUTANT else 5
+        limit = math.ceil(0.8 + slowdown * sum(self._seconds[it] for it in names))
+        return not run_tests(program, names, limit, self._environment | {"MUTANT": str(number)}).has_passed
 
     def _batches(self, names: list[str]) -> Iterator[list[str]]:
         batch: list[str] = []
