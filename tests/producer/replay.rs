@@ -88,7 +88,9 @@ fn a_batch_may_begin_below_the_map_end_offset_only_where_the_state_has_seen_noth
 fn a_snapshot_entry_with_a_negative_id_makes_no_producer() {
     let mut log = Log::new(ProducerConfig::recommended());
     log.states.replay(&transactional(data_batch(1, 0, 0, 0, 0)), NOW).unwrap();
-    let entry = SnapshotEntry { producer_id: -1, ..snapshot_entries(&log.states)[0] };
+    let valid = snapshot_entries(&log.states)[0];
+    assert!(events(|| assert_eq!(log.states.load_snapshot(1, [valid], NOW), Ok(0))).is_empty());
+    let entry = SnapshotEntry { producer_id: -1, ..valid };
     let events = events(|| assert_eq!(log.states.load_snapshot(1, [entry], NOW), Ok(0)));
     assert_eq!(
         events,
