@@ -107,7 +107,9 @@ class Source:
                 patterns = (it.child_by_field_name("pattern") for it in arm.parent.children if it.type == "match_arm")
                 # cargo-mutants takes `_ if` for a wildcard too. With a further guard the match would not be exhaustive.
                 if all(it.text != b"_" for it in patterns):
-                    return None
+                    start, end = arm.parent.parent.byte_range
+                    mutated = self.mutated(mutant, start, end)
+                    return Switch(start, end, f"{{ if !{selected} {{ ", " } else { ", mutated, " } }")
                 end = arm.child_by_field_name("pattern").end_byte
                 return Switch(end, end, before=f" if !{selected}")
             case _ if is_constant(token):
