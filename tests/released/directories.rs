@@ -170,7 +170,14 @@ fn undo_third_commit(directory: &Directory, segment: &str) {
     fs::write(directory.path().join("transactions.journal"), before).unwrap();
     // Three batches of 83 bytes are a transaction, and 78 bytes a marker.
     let log = fs::read(released.join(TRANSACTED)).unwrap();
-    fs::write(directory.path().join(segment), &log[..3 * (3 * 83 + 78) - 78]).unwrap();
+    let segment = directory.path().join(segment);
+    // The records are older than `segment.ms`, so an earlier start has put the marker into a new segment.
+    for file in fs::read_dir(segment.parent().unwrap()).unwrap().map(Result::unwrap) {
+        if file.path().file_stem().is_some_and(|it| it == "00000000000000000011") {
+            fs::remove_file(file.path()).unwrap();
+        }
+    }
+    fs::write(segment, &log[..3 * (3 * 83 + 78) - 78]).unwrap();
 }
 
 /// Starts a broker on the directory, which ends the transaction.
