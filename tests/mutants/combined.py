@@ -62,8 +62,8 @@ class Combined:
         known = suite.load("forms")
         self.forms = {it.key: known.get(it.key, "switched" if self._switches[it] else "alone") for it in mutants}
         if self.forms.keys() - known.keys():
-            self._remove_errors()
-            suite.save("forms", self.forms)
+            # Without the tests, a round of errors takes less time.
+            self._compile("check")
 
     def _write(self) -> dict[Mutant, Place]:
         places: dict[Mutant, Place] = {}
@@ -89,25 +89,22 @@ class Combined:
     def _fail(self, errors: list[dict[str, Any]], reason: str) -> None:
         sys.exit("".join(it["rendered"] for it in errors) + f"{self._suite.name}: {reason}")
 
-    def _remove_errors(self) -> None:
-        """Takes several rounds, since one error can hide another."""
+    def _compile(self, *arguments: str) -> str | None:
+        """Removes switches until the crate compiles. That takes several rounds, since one error can hide another."""
         while True:
             places = self._write()
-            _, errors = self._cargo("check")
+            program, errors = self._cargo(*arguments)
             if not errors:
-                return
+                self._suite.save("forms", self.forms)
+                return program
             blamed = blame(errors, places)
             if not blamed:
-                self._fail(errors, "an error is in no mutant")
+                self._fail(errors, "the crate or its tests do not compile")
             self.forms.update(blamed)
 
     def build(self) -> str:
         """Returns the test program with all mutants that are switched."""
-        self._write()
-        program, errors = self._cargo("test", "--no-run")
-        if errors:
-            self._fail(errors, "the tests do not compile")
-        return program
+        return self._compile("test", "--no-run")
 
     def build_alone(self, mutant: Mutant) -> str | None:
         """Returns the program with only this mutant, if it compiles. Optimising would cost more than it saves."""
