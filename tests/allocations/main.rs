@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test program, which fails by panicking")]
 
+mod bounded_group;
 mod broker;
 mod classic_group;
 mod consumer_group;

@@ -1,11 +1,10 @@
 //! Steady-state heartbeats of a streams group, and its memory. Each member is a stream thread.
 
 use crate::allocations;
-use crate::streams_host::{
-    Host, StreamThread, config_without_delays, join, minimal_heartbeat, topology,
-};
-use kafka_coordination::group::GroupConfig;
+use crate::bounded_group::{Step, assert_bounded};
+use crate::streams_host::{Host, config_without_delays, join, minimal_heartbeat, topology};
 use kafka_coordination::group::streams::{StreamsHeartbeat, TaskOffset};
+use kafka_coordination::group_record::{CopartitionGroup, Subtopology};
 use kafka_coordination::metadata::ClusterImage;
 
 #[test]
@@ -57,56 +56,88 @@ fn a_heartbeat_that_changes_nothing_does_no_work_that_grows_with_its_group() {
     }
 }
 
-/// Compares the memory estimate with the heap that dropping the coordinator frees, both for the
-/// live coordinator and for one that is reloaded from the log.
-fn assert_memory_estimate(case: &str, host: Host) {
-    /// The allocator's overhead per allocation, in bytes.
-    const ALLOCATOR_OVERHEAD: u64 = 16;
-    let mut reloaded = host.clone();
-    reloaded.reload();
-    for groups in [host.groups, reloaded.groups] {
-        let estimate = groups.stats().bytes;
-        let freed = allocation_counter::measure(|| drop(groups));
-        let heap = freed.bytes_current.unsigned_abs()
-            + ALLOCATOR_OVERHEAD * freed.count_current.unsigned_abs();
-        assert!((heap..5 * heap).contains(&estimate), "{case}: {estimate} bytes for {heap}");
+/// Checks groups whose members each join like `request`. Its tags are the rack-aware ones.
+fn check_memory(
+    case: &str,
+    [groups, members, partitions]: [i32; 3],
+    request: &StreamsHeartbeat<'_>,
+) {
+    let send = |host: &mut Host, request: &StreamsHeartbeat<'_>| {
+        for index in 0..groups * members {
+            let (group_id, id) = (&*(index / members).to_string(), &*index.to_string());
+            let process = request.process_id.map(|it| format!("{it}{id}"));
+            let (instance_id, process_id) = (Some(id), process.as_deref());
+            host.send(&StreamsHeartbeat {
+                group_id,
+                member_id: id,
+                instance_id,
+                process_id,
+                ..*request
+            });
+        }
+    };
+    assert_bounded(case, |config, steps| {
+        let tags = request.client_tags.into_iter().flatten().map(|it| it.0.into()).collect();
+        let streams =
+            config_without_delays().with_standby_replicas(1, 2).with_rack_aware_tags(tags);
+        let mut host =
+            Host::new(config.with_streams_groups(streams), request.topology.unwrap(), partitions);
+        for step in steps {
+            match step {
+                Step::Join => (0..3).for_each(|_| send(&mut host, request)),
+                Step::Leave => send(&mut host, &minimal_heartbeat("", -1)),
+                Step::Stall => host.defers_appends = true,
+                Step::Reload => host.reload(),
+            }
+        }
+        (host.groups, host.log.iter().flatten().count())
+    });
+}
+
+#[test]
+fn the_memory_of_streams_members_is_estimated_and_limited() {
+    let (topology, long) = (topology(1), &*"x".repeat(10_000));
+    let plain = StreamsHeartbeat { user_endpoint: Some(("host", 80)), ..join("", &topology) };
+    check_memory("groups", [50, 1, 1], &plain);
+    check_memory("members", [1, 30, 10], &plain);
+    check_memory("tasks", [1, 2, 500], &plain);
+    let offsets = (0..500).map(|partition| TaskOffset { subtopology: "0", partition, offset: 7 });
+    let offsets: Vec<_> = offsets.collect();
+    let of_long_id: Vec<_> =
+        offsets.iter().take(20).map(|&it| TaskOffset { subtopology: long, ..it }).collect();
+    for (case, request) in [
+        ("process id", StreamsHeartbeat { process_id: Some(long), ..plain }),
+        ("endpoint", StreamsHeartbeat { user_endpoint: Some((long, 80)), ..plain }),
+        ("tag", StreamsHeartbeat { client_tags: Some(&[(long, "a")]), ..plain }),
+        ("offsets", StreamsHeartbeat { task_offsets: Some(&offsets), ..plain }),
+        ("end offsets", StreamsHeartbeat { task_end_offsets: Some(&of_long_id), ..plain }),
+    ] {
+        check_memory(case, [6, 2, 2], &request);
     }
 }
 
 #[test]
-fn streams_groups_take_no_more_than_the_estimate() {
-    let config = GroupConfig::default()
-        .with_streams_groups(config_without_delays().with_standby_replicas(1, 2));
-    for (case, members, subtopologies, partitions) in
-        [("members", 40, 4, 10), ("subtopologies", 3, 200, 2), ("tasks", 2, 1, 2_000)]
-    {
-        let topology = topology(subtopologies);
-        let mut host = Host::new(config.clone(), &topology, partitions);
-        let offset = |partition| TaskOffset { subtopology: "0", partition, offset: 7 };
-        let task_offsets: Vec<_> = (0..partitions).map(offset).collect();
-        let threads = (0..members).map(|member| {
-            let id = format!("member-{member}");
-            let request = StreamsHeartbeat {
-                user_endpoint: Some(("host", 80)),
-                client_tags: Some(&[("zone", "a")]),
-                task_offsets: Some(&task_offsets),
-                ..join(&id, &topology)
-            };
-            StreamThread::join(&mut host, &request)
+fn the_memory_of_topologies_is_estimated_and_limited() {
+    let check = |case, size, change: fn(&mut Subtopology)| {
+        let mut topology = topology(2);
+        topology.subtopologies.iter_mut().for_each(change);
+        let user_endpoint = Some(("host", 80));
+        check_memory(case, size, &StreamsHeartbeat { user_endpoint, ..join("", &topology) });
+    };
+    check_memory("subtopologies", [1, 3, 2], &join("", &topology(50)));
+    check("id", [1, 2, 2], |it| it.id = it.id.repeat(10_000));
+    for size in [[1, 8, 8], [1, 1, 200]] {
+        check("inputs", size, |it| {
+            it.source_topics.extend((0..100).map(|n| format!("{}-{n}", it.id)))
         });
-        let mut threads: Vec<_> = threads.collect();
-        host.stabilize(&mut threads);
-        assert_memory_estimate(case, host);
     }
-
-    let topology = topology(1);
-    let mut host = Host::new(config, &topology, 1);
-    for group_id in (0..200).map(|group| group.to_string()) {
-        for request in [join("a", &topology), minimal_heartbeat("a", 2)] {
-            let user_endpoint = Some(("host", 80));
-            host.heartbeat(&StreamsHeartbeat { group_id: &group_id, user_endpoint, ..request })
-                .unwrap();
+    check("configs", [4, 1, 1], |it| {
+        for topic in &mut it.state_changelog_topics {
+            topic.configs.push(("key".into(), "x".repeat(10_000)));
         }
-    }
-    assert_memory_estimate("groups", host);
+    });
+    check("copartition groups", [4, 1, 1], |it| {
+        it.copartition_groups
+            .push(CopartitionGroup { source_topics: vec![0; 2_000], ..<_>::default() });
+    });
 }

@@ -52,13 +52,16 @@ pub(in crate::group) struct StateRecord {
     pub(super) value: Arc<StateValue>,
     /// The heap size of `value`.
     pub(super) bytes: usize,
+    /// The heap size of its partitions once they are assigned.
+    pub(super) assigned_bytes: usize,
     /// `None` if the record was loaded.
     pub(super) written_at: Option<Monotonic>,
 }
 
 impl StateRecord {
     pub(super) fn new(value: StateValue, written_at: Option<Monotonic>) -> Self {
-        Self { bytes: value.heap_size(), value: Arc::new(value), written_at }
+        let assigned_bytes = value.entries().map(|(.., count)| count * PARTITION_BYTES).sum();
+        Self { bytes: value.heap_size(), assigned_bytes, value: Arc::new(value), written_at }
     }
 }
 
@@ -177,7 +180,10 @@ pub(in crate::group) struct Share {
 impl HeapSize for Share {
     fn heap_size(&self) -> usize {
         let state_bytes = self.state.as_ref().map_or(0, |state| state.bytes);
-        self.topics.heap_size() + self.partition_bytes + state_bytes
+        // No limit is checked when partitions are assigned, so their memory is reserved before.
+        let subscribed = self.topics.iter().next().and(self.state.as_ref());
+        let reserved = subscribed.map_or(0, |state| state.assigned_bytes);
+        self.topics.heap_size() + self.partition_bytes.max(reserved) + state_bytes
     }
 }
 

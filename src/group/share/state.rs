@@ -5,7 +5,7 @@ use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::group::{PARTITION_BYTES, ShareGroup, ShareGroupMut, ShareRecord, StateRecord};
+use super::group::{ShareGroup, ShareGroupMut, ShareRecord, StateRecord};
 use super::records::{StateValue, by_topic, flatten};
 use super::request::ShareTopicOffsets;
 use crate::error_code::ErrorCode;
@@ -138,8 +138,9 @@ impl ShareGroupMut<'_> {
         insert_all(&mut state.initializing, partitions.iter().map(|(partition, _)| *partition));
         state.deleting.retain(|&id| partitions_of(&state.initializing, id).is_empty());
         let record = self.state_record(&state);
-        let before = self.group.typed.state.as_ref().map_or(0, |state| state.bytes);
-        let growth = record.bytes.saturating_sub(before) + partitions.len() * PARTITION_BYTES;
+        let bytes = |record: &StateRecord| record.bytes + record.assigned_bytes;
+        let before = self.group.typed.state.as_ref().map_or(0, bytes);
+        let growth = bytes(&record).saturating_sub(before);
         let failed = ErrorCode::UnknownServerError;
         self.quota().check(Usage::bytes(growth)).map_err(|limit| limit.code(failed))?;
         let size = RecordsSize::record(4 + self.id.len() + record.value.record_bytes());
