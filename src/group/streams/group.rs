@@ -276,7 +276,7 @@ impl GroupType for Streams {
         let current = topology.map(|topology| topology.value.epoch);
         let state = if group.is_empty() {
             StreamsGroupState::Empty
-        } else if current != Some(record.map_or(-1, |record| record.validated_topology_epoch)) {
+        } else if record.is_none_or(|record| current != Some(record.validated_topology_epoch)) {
             StreamsGroupState::NotReady
         } else if group.needs_target() {
             StreamsGroupState::Assigning
