@@ -18,7 +18,7 @@
 #[path = "../support/share_coordinator.rs"]
 mod share_host;
 
-use crate::events::without_host_mistakes;
+use crate::events::{events, without_host_mistakes};
 use crate::seed;
 use crate::share_group_host::{Host, compacted, heartbeat};
 use kafka_coordination::broker::{
@@ -102,6 +102,30 @@ fn partitions_beyond_a_batch_or_the_memory_limit_are_not_initialized() {
         assert_eq!(host.heartbeat(&join("m", &["a"])).unwrap().member_epoch, 2);
         assert_eq!(host.calls, []);
     }
+}
+
+#[test]
+fn partitions_that_nearly_fill_a_batch_are_initialized() {
+    let (mut host, name) = (Host::new(config().with_batch_max_bytes(4_600)), &*"x".repeat(200));
+    host.add_partitions(1, name, 1_000);
+    host.heartbeat(&ShareHeartbeat { group_id: name, ..join("m", &[name]) }).unwrap();
+    assert_eq!(host.calls[0].request().partitions.len(), 1_000);
+}
+
+#[test]
+fn a_topic_name_too_long_for_a_record_is_rejected() {
+    let errors = [32_767, 32_768].map(|len| {
+        Host::new(config()).heartbeat(&join("m", &[&"x".repeat(len)])).err().map(|it| it.code())
+    });
+    assert_eq!(errors, [None, Some(ErrorCode::UnknownServerError)]);
+}
+
+#[test]
+fn a_rebalance_is_logged_with_the_client_that_caused_it() {
+    let request = ShareHeartbeat { client_id: "billing", ..join("m", &["a"]) };
+    let logged = events(|| _ = Host::new(config()).heartbeat(&request));
+    let words = ["rebalance", "member joined", "billing", "/10.0.0.1"];
+    assert!(logged.iter().any(|event| words.iter().all(|it| event.contains(it))), "{logged:?}");
 }
 
 #[test]

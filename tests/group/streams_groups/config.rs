@@ -80,6 +80,21 @@ fn the_state_not_ready_is_listed_under_both_names() {
     host.heartbeat(&join("a", &topology(2))).unwrap();
     let found = ["NotReady", "not_ready", "Stable"].map(|state| list_groups(&host, &[state]).len());
     assert_eq!(found, [1, 1, 0]);
+    assert_eq!(host.describe().state.to_string(), "NotReady");
+}
+
+#[test]
+fn by_default_the_sticky_assignor_waits_for_the_initial_delay_and_then_for_its_interval() {
+    let mut host = Host::new(config(StreamsConfig::default()), &topology(1), 4);
+    for (id, cause) in [("a", "rebalance delay"), ("b", "assignment interval")] {
+        for _ in 0..2 {
+            assert!(
+                host.heartbeat(&join(id, &topology(1))).unwrap().status[0].detail.contains(cause)
+            );
+        }
+        host.advance(3_000);
+    }
+    assert_eq!(&*host.describe().assignor, "sticky");
 }
 
 /// Checks its input, and assigns nonexistent and duplicate tasks to the only member.

@@ -4,7 +4,9 @@
 use super::config;
 use crate::streams_host::{GROUP, Host, config_without_delays, join, minimal_heartbeat, topology};
 use bytes::Bytes;
-use kafka_coordination::group::streams::{DescriptionEpochs, DescriptionEvent, StreamsHeartbeat};
+use kafka_coordination::group::streams::{
+    DescriptionEpochs, DescriptionEvent, StreamsHeartbeat, TopologyDescription,
+};
 use kafka_coordination::group::{GroupCoordinator, GroupProtocol, GroupResponse, JoinGroup};
 use kafka_coordination::{ErrorCode, RequestId};
 
@@ -191,4 +193,20 @@ fn no_group_is_removed_while_the_plugin_may_hold_its_description() {
         host.advance(600_000);
         assert_eq!(host.groups.topology_epochs(GROUP), None);
     }
+}
+
+#[test]
+fn a_description_is_stored_as_in_kafkas_messages() {
+    let subtopologies = vec![("0".into(), Vec::new())];
+    let description = TopologyDescription { subtopologies, global_stores: Vec::new() };
+    // A compact length is one too high, and each struct ends with its number of tagged fields.
+    let bytes = [2, 2, b'0', 1, 0, 1, 0];
+    assert_eq!(description.to_bytes(), bytes);
+    assert_eq!(TopologyDescription::from_bytes(&bytes), Some(description));
+}
+
+#[test]
+fn a_new_group_has_no_description_epochs() {
+    let response = host().heartbeat(&join("a", &topology(1))).unwrap();
+    assert_eq!(response.topology_epochs.description, DescriptionEpochs::NONE);
 }

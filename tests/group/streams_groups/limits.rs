@@ -1,6 +1,6 @@
 //! Resource limits of streams groups, and splitting a large group's records into batches.
 
-use super::{config, host};
+use super::{config, decode, host};
 use crate::streams_host::{
     Host, StreamThread, config_without_delays, join, minimal_heartbeat, topology,
 };
@@ -10,9 +10,11 @@ use kafka_coordination::group::streams::{
     StatusCode, StreamsGroupError, StreamsHeartbeat, Task, TaskOffset, TaskReport, TaskRole, Tasks,
     configure,
 };
-use kafka_coordination::group_record::{InternalTopic, StreamsTopology, Subtopology};
+use kafka_coordination::group_record::{
+    InternalTopic, StreamsRecordValue, StreamsTopology, Subtopology,
+};
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks that a request gets an error, and changes nothing.
 fn assert_rejected(host: &mut Host, request: &StreamsHeartbeat<'_>, error: StreamsGroupError) {
@@ -78,7 +80,9 @@ fn a_group_whose_topics_outgrow_the_memory_limit_keeps_its_tasks() {
     let mut thread = StreamThread::join(&mut host, &join("a", &topology));
     let source = kafka_coordination::TopicId::from_u128(1);
     host.change_image(|delta| (4..5_000).for_each(|it| _ = delta.add_partition(source, it, &[1])));
-    assert_eq!(thread.heartbeat(&mut host).status[0].code, StatusCode::AssignmentDelayed);
+    let status = thread.heartbeat(&mut host).status.remove(0);
+    assert_eq!(status.code, StatusCode::AssignmentDelayed);
+    assert!(status.detail.contains("exceeded a limit"), "{status:?}");
     assert_eq!(thread.tasks.active.len(), 4);
 }
 
@@ -175,6 +179,8 @@ fn a_string_too_long_for_a_record_is_rejected() {
     ] {
         assert_rejected(&mut host, &request, StreamsGroupError::Failed);
     }
+    let longest = [TaskOffset { subtopology: &"x".repeat(32_767), ..offsets[0] }];
+    host.heartbeat(&StreamsHeartbeat { task_offsets: Some(&longest), ..valid }).unwrap();
 }
 
 #[test]
@@ -191,29 +197,54 @@ fn long_ids_are_truncated_in_status_and_error_messages() {
 
 #[test]
 fn a_target_assignment_that_exceeds_a_batch_is_split_and_any_prefix_of_it_loads() {
-    let topology = topology(2);
-    let config =
-        config(config_without_delays().with_standby_replicas(1, 2)).with_batch_max_bytes(900);
-    let mut host = Host::new(config, &topology, 24);
-    let ids: Vec<_> = (0..8).map(|member| format!("member-{member}")).collect();
+    let topology = topology(1);
+    let config = config(config_without_delays().with_standby_replicas(1, 2));
+    let mut host = Host::new(config, &topology, 400);
     let mut threads: Vec<_> =
-        ids.iter().map(|id| StreamThread::join(&mut host, &join(id, &topology))).collect();
+        (1..9).map(|id| StreamThread::join(&mut host, &join(&id.to_string(), &topology))).collect();
     host.stabilize(&mut threads);
-    host.heartbeat(&minimal_heartbeat(&threads.remove(0).id, -1)).unwrap();
-    let start = host.log.len();
-    threads[0].with_heartbeat(|request| host.heartbeat(request)).unwrap();
-    assert!(host.log.len() >= start + 2);
-
-    for end in start..=host.log.len() {
-        let (mut host, mut threads) = (host.clone(), threads.clone());
-        host.log.truncate(end);
+    let (start, before) = (host.log.len(), host.describe().members);
+    // The targets take about 4,000 bytes. The first member joins, and others may have left.
+    for (max, left) in [(2_500, 0), (2_500, 2), (8_000, 0)] {
+        let mut host = host.clone();
+        host.config = host.config.with_batch_max_bytes(max);
         host.reload();
-        let mut active = BTreeSet::new();
-        let members = host.describe().members;
-        assert!(members.iter().flat_map(|it| &it.target.active).all(|task| active.insert(task)));
-        threads[0] = StreamThread::join(&mut host, &join(&ids[1], &topology));
-        host.stabilize(&mut threads);
-        assert_eq!(threads.iter().map(|thread| thread.tasks.active.len()).sum::<usize>(), 48);
+        for thread in &threads[..left] {
+            host.heartbeat(&minimal_heartbeat(&thread.id, -1)).unwrap();
+        }
+        host.heartbeat(&join("0", &topology)).unwrap();
+        let after = host.describe().members;
+        let (mut stored, mut targets) = (BTreeMap::new(), Vec::new());
+        for (index, batch) in host.log.iter().enumerate() {
+            let bytes = batch.iter().map(|(key, it)| key.len() + it.as_ref().map_or(0, Vec::len));
+            assert!(index < start || bytes.sum::<usize>() <= max);
+            for record in batch {
+                if let StreamsRecordValue::TargetAssignmentMember(id, Some(_)) = decode(record) {
+                    assert_ne!(stored.insert(id, record), Some(record), "a target is repeated");
+                    targets.extend((index >= start).then_some(id));
+                }
+            }
+        }
+        assert!(max < 4_000 || targets.is_sorted(), "one batch has the targets in their order");
+
+        for end in start + left..=host.log.len() {
+            let (mut host, mut threads) = (host.clone(), threads[left..].to_vec());
+            host.log.truncate(end);
+            host.reload();
+            let mut active = BTreeSet::new();
+            let members = host.describe().members;
+            assert!(
+                members.iter().flat_map(|it| &it.target.active).all(|task| active.insert(task))
+            );
+            let [old, new, loaded] =
+                [&before, &after, &members].map(|it| &it.last().unwrap().target);
+            assert!(
+                old.iter().all(|(role, it)| loaded.contains(role, it) || !new.contains(role, it))
+            );
+            threads.push(StreamThread::join(&mut host, &join("0", &topology)));
+            host.stabilize(&mut threads);
+            assert_eq!(threads.iter().map(|thread| thread.tasks.active.len()).sum::<usize>(), 400);
+        }
     }
 }
 

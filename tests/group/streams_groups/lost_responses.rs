@@ -162,7 +162,7 @@ fn a_member_gets_the_endpoints_although_a_new_coordinator_has_reached_its_endpoi
 
 #[test]
 fn the_endpoint_of_a_member_that_is_gone_is_removed_from_every_list() {
-    let removals: [fn(&mut Host, &mut QueryClient); 3] = [
+    let removals: [fn(&mut Host, &mut QueryClient); 4] = [
         |host, _| _ = host.heartbeat(&minimal_heartbeat("b", -1)).unwrap(),
         |host, first| {
             host.advance(40_000);
@@ -172,6 +172,13 @@ fn the_endpoint_of_a_member_that_is_gone_is_removed_from_every_list() {
         |host, _| {
             host.heartbeat(&minimal_heartbeat("b", -1)).unwrap();
             host.reload();
+        },
+        // The new list is lost, and a join bumps the endpoint epoch without changing the list.
+        |host, first| {
+            host.heartbeat(&minimal_heartbeat("b", -1)).unwrap();
+            host.reload();
+            first.clone().heartbeat(host);
+            host.heartbeat(&join("c", &topology(1))).unwrap();
         },
     ];
     for remove in removals {

@@ -1,6 +1,6 @@
 //! Members of streams groups: retried, lost and rejected requests, and logs with missing records.
 
-use super::{config, host};
+use super::{config, decode, host};
 use crate::streams_host::{
     GROUP, Host, StreamThread, config_without_delays, join, minimal_heartbeat, topology,
 };
@@ -11,7 +11,7 @@ use kafka_coordination::group::streams::{
     StatusCode, StreamsGroupError, StreamsGroupState, StreamsHeartbeat, StreamsSettings,
     TaskOffset, assignor,
 };
-use kafka_coordination::group_record::{StreamsGroupRecord, StreamsRecordValue, StreamsTopology};
+use kafka_coordination::group_record::{StreamsRecordValue, StreamsTopology};
 use kafka_coordination::{ErrorCode, RequestId, TopicId};
 use std::sync::Arc;
 
@@ -237,15 +237,42 @@ fn a_deletion_cancels_the_initial_delay_even_if_it_is_rolled_back() {
     assert_eq!(host.heartbeat(&minimal_heartbeat("a", 1)).unwrap().tasks.unwrap().active.len(), 4);
 }
 
+fn reload_without(host: &mut Host, is_lost: fn(&StreamsRecordValue<'_>) -> bool) {
+    for batch in &mut host.log {
+        batch.retain(|record| !is_lost(&decode(record)));
+    }
+    host.reload();
+}
+
+#[test]
+fn only_the_member_that_has_lost_its_target_bumps_the_epoch_of_a_stable_group() {
+    let mut host = host();
+    let mut threads = ["a", "b"].map(|id| StreamThread::join(&mut host, &join(id, &topology(1))));
+    host.stabilize(&mut threads);
+    reload_without(&mut host, |it| {
+        matches!(it, StreamsRecordValue::TargetAssignmentMember("b", _))
+    });
+    for (thread, epoch) in threads.iter_mut().zip([3, 4]) {
+        thread.heartbeat(&mut host);
+        assert_eq!(host.describe().epoch, epoch);
+    }
+}
+
+#[test]
+fn a_member_that_has_lost_its_metadata_has_no_rebalance_timeout_and_no_topology_epoch() {
+    let mut host = host();
+    let mut thread = StreamThread::join(&mut host, &join("a", &topology(1)));
+    reload_without(&mut host, |it| matches!(it, StreamsRecordValue::MemberMetadata(..)));
+    thread.heartbeat(&mut host);
+    let StreamsRecordValue::MemberMetadata(_, Some(it)) = decode(&host.log[1][0]) else { panic!() };
+    assert_eq!((it.rebalance_timeout_ms, it.topology_epoch), (-1, -1));
+}
+
 #[test]
 fn a_group_that_has_lost_its_topology_gets_it_from_the_next_join() {
     let mut host = host();
     let mut thread = StreamThread::join(&mut host, &join("a", &topology(1)));
-    host.log[0].retain(|(key, value)| {
-        let record = StreamsGroupRecord::decode(key, value.as_deref()).unwrap();
-        !matches!(record.value, StreamsRecordValue::Topology(_))
-    });
-    host.reload();
+    reload_without(&mut host, |it| matches!(it, StreamsRecordValue::Topology(_)));
     let group = host.describe();
     assert_eq!((group.state, group.topology.epoch), (StreamsGroupState::NotReady, -1));
     assert_eq!(

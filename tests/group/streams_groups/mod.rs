@@ -8,11 +8,12 @@ mod lost_responses;
 mod members;
 mod repartition_topics;
 
-use crate::streams_host::{GROUP, Host, config_without_delays, topology};
+use crate::streams_host::{GROUP, Host, Record, config_without_delays, topology};
 use kafka_coordination::RequestId;
 use kafka_coordination::group::offsets::{Caller, CommitOffsets, OffsetToCommit, OffsetsAnswer};
 use kafka_coordination::group::streams::{StreamsConfig, StreamsGroupDescription};
 use kafka_coordination::group::{DeleteGroupError, GroupConfig, GroupResponse};
+use kafka_coordination::group_record::{StreamsGroupRecord, StreamsRecordValue};
 
 fn config(streams: StreamsConfig) -> GroupConfig {
     GroupConfig::default().with_streams_groups(streams)
@@ -21,6 +22,10 @@ fn config(streams: StreamsConfig) -> GroupConfig {
 /// A coordinator for a topology of one subtopology with four tasks.
 fn host() -> Host {
     Host::new(config(config_without_delays()), &topology(1), 4)
+}
+
+fn decode((key, value): &Record) -> StreamsRecordValue<'_> {
+    StreamsGroupRecord::decode(key, value.as_deref()).unwrap().value
 }
 
 impl Host {

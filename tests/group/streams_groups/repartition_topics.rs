@@ -4,6 +4,9 @@ use kafka_coordination::group::streams::{ConfiguredTopology, StatusCode, configu
 use kafka_coordination::group_record::{
     CopartitionGroup, InternalTopic, StreamsTopology, Subtopology,
 };
+use proptest::collection::{btree_set, vec};
+use proptest::prelude::*;
+use std::collections::BTreeMap;
 
 const SOURCES: [(&str, i32); 2] = [("high", 3), ("low", 1)];
 
@@ -77,4 +80,46 @@ fn kafkas_count_of_an_existing_topic_affects_only_the_topics_that_depend_on_it()
     let both = CopartitionGroup { repartition_source_topics: vec![0, 1], ..Default::default() };
     topology.subtopologies[3].copartition_groups = vec![both];
     assert_eq!(counts(&configure_with(&topology, &[("last", 1)])), [1, 1, 1, 3]);
+}
+
+/// The counts that Kafka derives: it visits the subtopologies in rounds, in the order of a Java
+/// `HashMap`, and gives each sink the largest count that it knows of the inputs by then.
+fn kafkas_counts(topology: &StreamsTopology) -> Vec<(&str, i32)> {
+    let mut ordered: Vec<_> = topology.subtopologies.iter().collect();
+    let size = [16, 32, 64].into_iter().find(|size| 4 * ordered.len() <= 3 * size).unwrap();
+    ordered.sort_by_key(|it| {
+        let hash =
+            it.id.bytes().fold(0_u32, |hash, it| hash.wrapping_mul(31).wrapping_add(it.into()));
+        (hash ^ (hash >> 16)) as usize % size
+    });
+    let mut counts = BTreeMap::from(SOURCES);
+    for it in ordered.repeat(ordered.len()) {
+        let inputs =
+            it.repartition_source_topics.iter().map(|it| &it.name).chain(&it.source_topics);
+        if let Some(&largest) = inputs.filter_map(|topic| counts.get(&**topic)).max() {
+            counts.entry(&it.repartition_sink_topics[0]).or_insert(largest);
+        }
+    }
+    counts.into_iter().collect()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..<_>::default() })]
+
+    /// Each subtopology writes a topic, and reads sources or the topics of earlier subtopologies.
+    #[test]
+    fn the_topics_that_kafka_has_created_fit(
+        picks in vec(("[a-z]{0,8}", btree_set(0..1_000_usize, 1..4)), 1..40),
+    ) {
+        let sinks: Vec<_> = (0..picks.len()).map(|index| format!("r{index}")).collect();
+        let names: Vec<_> = ["high", "low"].into_iter().chain(sinks.iter().map(|it| &**it)).collect();
+        let mut whole = topology(&[]);
+        for (sink, (prefix, inputs)) in (2..).zip(picks) {
+            let is_read = |topic: &usize| inputs.iter().any(|it| it % sink == *topic);
+            let inputs: Vec<_> = (0..sink).filter(is_read).map(|topic| names[topic]).collect();
+            let part = topology(&[(&inputs, &[names[sink]])]).subtopologies.remove(0);
+            whole.subtopologies.push(Subtopology { id: format!("{prefix}{sink}"), ..part });
+        }
+        prop_assert_eq!(configure_with(&whole, &kafkas_counts(&whole)).status, None);
+    }
 }
