@@ -42,7 +42,7 @@ pub(crate) fn assert_bounded(
     let limited =
         |max: u64| run(GroupConfig::default().with_bytes_max(max.try_into().unwrap()), &[Join]);
     assert_eq!(limited(2 * needed).1, records, "{case}: rejected far below the limit");
-    for max in [needed / 2, needed / 4 * 3] {
+    for max in [needed / 2, needed / 4 * 3, needed / 6 * 5] {
         let used = limited(max).0.stats().bytes;
         assert!(used <= max + max / 8 + SPARE_BYTES, "{case}: {used} bytes with a limit of {max}");
     }

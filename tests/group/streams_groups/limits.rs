@@ -39,6 +39,10 @@ fn limits_reject_new_groups_and_members_but_not_leaves() {
     assert_rejected(&mut host, &join("c", &topology), GroupLimit::Members { max: 2 }.into());
     let join_other_group = StreamsHeartbeat { group_id: "other", ..join("c", &topology) };
     assert_rejected(&mut host, &join_other_group, GroupLimit::Groups { max: 1 }.into());
+    // A task takes about as much memory while it is revoked.
+    let bytes = host.groups.stats().bytes;
+    threads[0].heartbeat(&mut host);
+    assert!(host.groups.stats().bytes < 2 * bytes);
     host.stabilize(&mut threads);
 
     // A load keeps all state, even beyond the limits.
@@ -179,8 +183,12 @@ fn a_string_too_long_for_a_record_is_rejected() {
     ] {
         assert_rejected(&mut host, &request, StreamsGroupError::Failed);
     }
-    let longest = [TaskOffset { subtopology: &"x".repeat(32_767), ..offsets[0] }];
-    host.heartbeat(&StreamsHeartbeat { task_offsets: Some(&longest), ..valid }).unwrap();
+    for len in [32_767, 0] {
+        long_id.subtopologies[0].id.truncate(len);
+        let offsets = [TaskOffset { subtopology: &long_id.subtopologies[0].id, ..offsets[0] }];
+        let request = StreamsHeartbeat { task_offsets: Some(&offsets), ..join("a", &long_id) };
+        host.clone().heartbeat(&request).unwrap();
+    }
 }
 
 #[test]
