@@ -1,10 +1,13 @@
 //! Individual cases of committed offsets: commit validation, the errors that a client receives, and
 //! deviations from Kafka.
 
+use crate::host::with_view;
+use crate::operation::GroupKind;
 use kafka_coordination::group::offsets::{
     Caller, ClassicState, ClassicView, CommitOffsets, ConsumerView, ExpiryBase, FetchOffsets,
     FetchedOffset, FetchedOffsets, GroupView, MemberView, OffsetToCommit, OffsetToFetch, Offsets,
-    OffsetsAnswer, OffsetsConfig, OffsetsEffect, Topics, is_due, may_commit, wins,
+    OffsetsAnswer, OffsetsConfig, OffsetsEffect, OffsetsError, Producer, Topics, is_due,
+    may_commit, wins,
 };
 use kafka_coordination::group_record::GroupRecord;
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId};
@@ -208,6 +211,13 @@ fn offsets_under_names_that_are_not_utf_8_are_deleted_by_their_own_tombstone() {
 fn a_group_that_has_only_offsets_is_listed_until_it_is_deleted() {
     let mut offsets = loaded_offsets(OffsetsConfig::default());
     commit(&mut offsets, 1, &[offset(0, 5)], at_ms(0));
+    assert!(!offsets.delete_group(
+        RequestId(2),
+        "g",
+        Some((&GroupView::Share, &[])),
+        NOW,
+        at_ms(0)
+    ));
     assert!(offsets.groups().eq(["g"]));
     assert!(offsets.delete_group(RequestId(2), "g", None, NOW, at_ms(0)));
     assert_eq!(offsets.groups().count(), 0);
@@ -258,6 +268,8 @@ fn an_unknown_group_accepts_only_commits_without_a_generation() {
     assert_eq!([code(8, -1, false), code(0, -1, true)], [ErrorCode::None; 2]);
     assert_eq!([code(8, 0, false), code(5, 0, true)], [ErrorCode::IllegalGeneration; 2]);
     assert_eq!([code(9, 0, false), code(6, 0, true)], [ErrorCode::GroupIdNotFound; 2]);
+    let error = may_commit(None, &caller(8, "", 0), false).unwrap_err();
+    assert_eq!(error, OffsetsError::Generation { received: 0, current: -1 });
 }
 
 /// Kafka counts the retention of an empty consumer group's offsets from their commit timestamps.
@@ -303,4 +315,57 @@ fn the_retention_of_an_empty_group_counts_from_when_it_became_empty() {
 #[test]
 fn the_log_offset_of_the_record_decides_which_commit_wins() {
     assert_eq!([wins(3, None), wins(3, Some(2)), wins(3, Some(4))], [true, true, false]);
+    assert!(!wins(3, Some(3)), "a record is not later than itself");
+}
+
+#[test]
+fn a_group_outlives_its_tombstone_if_it_has_offsets() {
+    let mut offsets = loaded_offsets(OffsetsConfig::default());
+    commit(&mut offsets, 1, &[offset(0, 5)], at_ms(0));
+    let Some(OffsetsEffect::Append(write)) = offsets.poll_effect() else { panic!("no write") };
+    let (key, value) = write.records().next().unwrap();
+    let mut offsets = Offsets::new(OffsetsConfig::default());
+    offsets.replay(&GroupRecord::decode(key, value).unwrap(), None);
+    offsets.replay(&GroupRecord::GroupMetadata { group_id: "g".into(), value: None }, None);
+    assert!(offsets.groups().eq(["g"]));
+}
+
+#[test]
+fn a_group_is_due_only_when_an_offset_can_expire() {
+    let mut offsets = loaded_offsets(OffsetsConfig::default().with_retention_ms(100));
+    let due = |it: &Offsets| [99, 100, 150].map(|ms| it.due_groups(at_ms(ms)).count());
+    let (group_id, caller, producer) = ("g", caller(5, "", -1), Producer { id: 7, epoch: 0 });
+    let staged = CommitOffsets { group_id, caller, retention_ms: None, offsets: &[offset(0, 5)] };
+    offsets.stage(RequestId(1), producer, &staged, None, NOW, at_ms(0));
+    assert_eq!(due(&offsets), [0, 0, 0]);
+    commit(&mut offsets, 2, &[offset(1, 5)], at_ms(50));
+    assert_eq!(due(&offsets), [0, 0, 1]);
+    with_view(Some(&GroupKind::ClassicEmpty(0)), |it| offsets.group_is_empty("g", it.unwrap()));
+    assert_eq!(due(&offsets), [0, 1, 1]);
+}
+
+#[test]
+fn a_fetch_with_an_epoch_needs_a_member_of_the_consumer_group() {
+    let mut offsets = loaded_offsets(OffsetsConfig::default());
+    let (group_id, member_id, partitions) = ("g", None, None);
+    let fetch = FetchOffsets { group_id, member_id, epoch: 0, require_stable: false, partitions };
+    let kind = Some(&GroupKind::ConsumerEmpty(0));
+    with_view(kind, |view| offsets.fetch(RequestId(1), &fetch, view, NOW, at_ms(0)));
+    let unknown = OffsetsAnswer::Fetch(Err(OffsetsError::UnknownMember));
+    assert_eq!(response_of(offsets.poll_effect()), (1, unknown));
+}
+
+#[test]
+#[allow(deprecated, reason = "the test of this call")]
+fn the_deprecated_call_ends_the_load() {
+    let mut offsets = Offsets::new(OffsetsConfig::default());
+    offsets.loaded();
+    fetch(&mut offsets, 1, false);
+    assert_eq!(response_of(offsets.poll_effect()), (1, fetched(None)));
+}
+
+#[test]
+fn the_debug_output_of_a_view_has_its_topics_and_its_member() {
+    let text = with_view(Some(&GroupKind::Consumer), |view| format!("{view:?}"));
+    assert!(text.contains("Known") && text.contains("epoch: 5"), "{text}");
 }

@@ -45,7 +45,7 @@ impl Host {
         self.expire_once();
         let after_second_pass = self.state_machine.inspect();
         if after_second_pass.committed == after.committed {
-            Ok(())
+            self.check_due_groups(&after.committed)
         } else {
             Err("a second expiration has an effect".into())
         }
@@ -59,6 +59,24 @@ impl Host {
             let time = Timestamp::from_millis(time.max(self.time));
             if !self.state_machine.due_groups(time).any(|id| id == *offset.group_id) {
                 return Err(format!("{kind:?} is not due at {time:?}, for {offset:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// After a pass, a group with offsets is due only if a retention period has elapsed.
+    fn check_due_groups(&self, committed: &[InspectedOffset]) -> Result<(), String> {
+        for id in self.state_machine.due_groups(self.now().1).map(|id| id.to_string()) {
+            let mut offsets = committed.iter().filter(|it| *it.group_id == *id).peekable();
+            let is_long_empty = matches!(
+                self.groups.get(&*id),
+                Some(GroupKind::ClassicEmpty(since)) if self.time - since >= RETENTION_MS
+            );
+            let may_be_due = is_long_empty || offsets.peek().is_none();
+            let has_elapsed =
+                |it| retention_end(GroupKind::None, it).is_some_and(|it| it <= self.time);
+            if !may_be_due && !offsets.any(has_elapsed) {
+                return Err(format!("group {id} stays due"));
             }
         }
         Ok(())
@@ -97,9 +115,11 @@ impl Host {
 
 /// When the offset's retention elapses, unless its group or a pending offset keeps it.
 fn expiry_time(kind: GroupKind, offset: &InspectedOffset, all: &InspectOffsets) -> Option<i64> {
-    if all.staged.iter().any(|(_, pending)| key_of(pending) == key_of(offset)) {
-        return None;
-    }
+    let is_pending = all.staged.iter().any(|(_, pending)| key_of(pending) == key_of(offset));
+    retention_end(kind, offset).filter(|_| !is_pending)
+}
+
+fn retention_end(kind: GroupKind, offset: &InspectedOffset) -> Option<i64> {
     let (commit_time, expires) = timestamps_of(offset);
     let since = match kind {
         GroupKind::ClassicRebalancing => return None,

@@ -329,3 +329,65 @@ fn check_consumer<'a>(
         core::cmp::Ordering::Less => Ok(Permit { member: Some((member, received, error)) }),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::group::offsets::OffsetsConfig;
+    use crate::group::runtime::Limits;
+    use crate::topic::TopicId;
+
+    const TOPIC_BYTES: usize = 249;
+    const PRODUCER: Producer = Producer { id: 7, epoch: 0 };
+
+    /// Returns what a commit is charged before it is applied, and the size of its records.
+    fn commit<const N: usize>(
+        store: &mut OffsetStore,
+        (group_id, metadata, retention_ms): (&str, &str, Option<i64>),
+        partitions: [i32; N],
+        producer: Option<Producer>,
+    ) -> (Usage, usize) {
+        let partitions = partitions.map(|partition| ("t".repeat(TOPIC_BYTES), partition));
+        let offsets = &partitions.each_ref().map(|(topic, partition)| {
+            let (topic_id, partition) = (TopicId::ZERO, *partition);
+            OffsetToCommit { topic, topic_id, partition, offset: 1, leader_epoch: None, metadata }
+        });
+        let caller = Caller { version: 4, member_id: "", instance_id: None, epoch: -1 };
+        let commit = CommitOffsets { group_id, caller, retention_ms, offsets };
+        let (used, time) = (Usage::NONE, Timestamp::default());
+        let quota = Quota { limits: Limits::default(), used, pending_bytes: 0, loaded: used };
+        let context = CommitContext { producer, time, quota, new_group_bytes: 0 };
+        let (group, mut records) = (store.find_group(group_id.into()), Records::default());
+        let charge = store.added_usage(&commit, group, producer.is_some());
+        store.commit(&commit, None, &context, &mut records).unwrap();
+        store.clear_undo_log();
+        (charge, records.iter().map(|(key, value)| key.len() + value.unwrap().len()).sum())
+    }
+
+    #[test]
+    fn a_commit_is_charged_what_it_then_uses() {
+        let long = &*"l".repeat(1_000);
+        for fields in [(long, "", None), ("g", long, None), ("g", "", Some(-1)), ("g", "", Some(5))]
+        {
+            let store = &mut OffsetStore::new(&OffsetsConfig::default());
+            let with_group = store.usage().bytes + OffsetStore::new_group_bytes(fields.0);
+            commit(store, fields, [], None);
+            assert_eq!(store.usage().bytes, with_group);
+            commit(store, fields, [5_000, 6_000], None);
+            for (new_pages, producer) in [(3, None), (0, None), (0, Some(PRODUCER))] {
+                // `TxnOffsetCommit` has no retention time.
+                if producer.is_some() && fields.2.is_some() {
+                    continue;
+                }
+                let before = store.usage();
+                let (charge, written) =
+                    commit(store, fields, [0, 1, 2, 1_024, 1_025, 2_048], producer);
+                let (charged, used) = (before + charge, store.usage());
+                // Each new page is charged for the name, in case the topic is new.
+                assert_eq!(charged.bytes, used.bytes + new_pages * TOPIC_BYTES);
+                assert_eq!(charged.log_bytes, used.log_bytes);
+                assert!(new_pages == 0 || (written..2 * written).contains(&charge.log_bytes));
+            }
+        }
+    }
+}

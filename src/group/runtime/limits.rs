@@ -242,3 +242,18 @@ impl GroupStats {
         counts.map(|((group_type, state), count)| (group_type, state, count as u64))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_parts_of_the_usage_together_may_reach_each_limit() {
+        let part = Usage { groups: 3, members: 3, offsets: 3, ..Usage::bytes(3) };
+        let max = Usage { groups: 9, members: 9, offsets: 9, bytes: 13, log_bytes: 12 };
+        let (limits, used) = (Limits { max, pending_bytes_max: 5 }, Usage::total(part, part, 1));
+        assert_eq!(used + part + part, max);
+        let quota = Quota { limits, used, pending_bytes: 5, loaded: Usage::NONE };
+        assert_eq!(quota.check(part + part), Ok(()));
+    }
+}

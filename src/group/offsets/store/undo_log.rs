@@ -154,3 +154,39 @@ impl OffsetStore {
         self.commit_to(self.position());
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::group::offsets::OffsetsConfig;
+    use crate::group_record::OffsetCommitValue;
+    use crate::time::Timestamp;
+    use crate::topic::TopicId;
+
+    #[test]
+    fn replicated_offsets_are_found_after_the_positions_have_wrapped_around() {
+        let write = |store: &mut OffsetStore, offset, partitions: &[i32]| {
+            let value = OffsetCommitValue {
+                offset,
+                leader_epoch: None,
+                metadata: "".into(),
+                commit_time: Timestamp::default(),
+                expire_time: None,
+                topic_id: TopicId::ZERO,
+            };
+            let group = store.intern_group("g".into());
+            let fields = partitions.iter().map(|&it| value.partition_fields(it));
+            store.apply_offsets(group, "t".into(), &value, fields, None);
+            group
+        };
+        for partitions in [[0, 1], [1, 0]] {
+            let mut store = OffsetStore::new(&OffsetsConfig::default());
+            store.undo_start = u32::MAX;
+            write(&mut store, 5, &[0]);
+            store.clear_undo_log();
+            let group = write(&mut store, 6, &partitions);
+            let slots = store.slots(group, None).map(|(key, slot)| store.replicated(key, slot));
+            assert!(slots.map(|slot| slot.map(|it| it.offset)).eq([Some(5), None]));
+        }
+    }
+}
