@@ -49,6 +49,8 @@ mod seed;
 #[path = "../support/serde_check.rs"]
 mod serde_check;
 #[cfg(feature = "share")]
+mod share_calls;
+#[cfg(feature = "share")]
 #[path = "../support/share_group.rs"]
 mod share_group_host;
 #[cfg(feature = "share")]

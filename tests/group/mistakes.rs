@@ -385,3 +385,24 @@ fn a_long_load_gives_no_warning_until_it_stalls() {
     let warnings = host.run(consumers, 30_000);
     assert_warned(&warnings, r#"waits_for="GroupCoordinator::committed""#, 130_000);
 }
+
+#[test]
+fn a_missing_poll_is_named_only_if_a_loaded_coordinator_has_output() {
+    for (is_loaded, has_output) in [(true, true), (true, false), (false, true)] {
+        let mut host = Host::new(Some(Omitted::Poll));
+        if !is_loaded {
+            host.groups = GroupCoordinator::new(GroupConfig::default());
+        }
+        if has_output {
+            host.call(|it, env| it.delete_groups(RequestId(0), &["g"], env));
+        }
+        let logged = warnings(|| {
+            for _ in 0..10 {
+                host.ms += 3_000;
+                host.call(GroupCoordinator::handle_timeout);
+            }
+        });
+        let is_named = logged.iter().any(|it| it.contains("GroupCoordinator::poll"));
+        assert_eq!(is_named, is_loaded && has_output, "{logged:?}");
+    }
+}

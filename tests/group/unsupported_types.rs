@@ -1,7 +1,9 @@
 //! Groups of unsupported types: their group ids stay reserved until the groups are deleted.
 
+use kafka_coordination::group::streams::StreamsConfig;
 use kafka_coordination::group::{
-    GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput, GroupResponse,
+    DeleteGroupError, GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput,
+    GroupResponse,
 };
 use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp};
@@ -72,4 +74,29 @@ fn all_records_of_share_and_streams_groups_are_valid_and_reserve_the_id() {
         );
         assert_eq!(list_groups(&groups), [format!("a: {group_type}")]);
     }
+}
+
+#[test]
+fn a_share_group_counts_the_ids_of_its_members_and_cannot_be_deleted() {
+    let config = GroupConfig::default().with_streams_groups(StreamsConfig::default());
+    let mut groups = GroupCoordinator::new(config);
+    groups.replay(b"\0\x0c\0\x01a", Some(b"\0\0")).unwrap();
+    let empty = groups.stats().bytes;
+    let member = [&b"\0\x0a\0\x01a\x10\0"[..], &[b'm'; 0x1000]].concat();
+    for is_present in [true, true, false, false] {
+        groups.replay(&member, is_present.then_some(&[0, 0][..])).unwrap();
+        let expected = if is_present { 0x1000..0x1100 } else { 0..1 };
+        assert!(expected.contains(&(groups.stats().bytes - empty)));
+    }
+    let env = &mut GroupEnv {
+        now: Monotonic::from_millis(0),
+        time: Timestamp::from_millis(0),
+        image: &ClusterImage::new(),
+        random: &mut SeededRandom::new(1),
+    };
+    groups.loaded_at(0, 0, env);
+    groups.delete_groups(RequestId(1), &["a"], env);
+    let response =
+        GroupResponse::DeleteGroups(vec![("a".into(), Err(DeleteGroupError::NoSuchGroup))]);
+    assert_eq!(groups.poll(), Some(GroupOutput::Respond { request: RequestId(1), response }));
 }

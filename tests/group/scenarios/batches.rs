@@ -60,3 +60,18 @@ fn buffered_commits_account_for_the_record_batch_overhead() {
         assert_eq!(host.log.len(), 50 * length);
     }
 }
+
+#[test]
+fn one_timeout_expires_only_some_of_many_groups_or_of_large_groups() {
+    for (groups, offsets) in [(1_000, 0), (30, 1_000)] {
+        let mut host = Host::new(GroupConfig::default().with_offsets_retention_ms(1));
+        for group in 0..groups {
+            host.call(commit(&group.to_string(), 0..offsets));
+        }
+        host.call(|it, env| {
+            (env.now, env.time) = (env.now.saturating_add(600_000), env.time.saturating_add(1));
+            it.handle_timeout(env);
+        });
+        assert!((1..groups).contains(&host.group_count()), "with {offsets} offsets each");
+    }
+}

@@ -7,7 +7,7 @@ use crate::streams_host;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::streams::StreamsHeartbeat;
-use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig};
+use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig, SharedList};
 
 /// Asserts that the expected events occur in this order. `*` matches any string.
 fn assert_events(events: &[String], expected: &[&str]) {
@@ -203,4 +203,16 @@ fn a_streams_group_names_the_member_that_causes_a_rebalance_or_leaves_temporaril
         format!(r#"INFO rebalance group="words" epoch=3 reason="member left" {cause}"#),
     ];
     assert_eq!(events, expected);
+}
+
+#[test]
+fn debug_output_has_the_values_that_a_host_would_log() {
+    let mut host = Host::new(GroupConfig::default());
+    host.consumer_heartbeat(&ConsumerHeartbeat {
+        client_id: "billing",
+        ..join_heartbeat("m", &["a"])
+    });
+    assert!(format!("{:?}", host.coordinator).contains("billing"));
+    host.call(|_, env| assert!(format!("{env:?}").contains(&format!("{:?}", env.now))));
+    assert_eq!(format!("{:?}", SharedList::from(vec![1, 2])), "[1, 2]");
 }

@@ -7,6 +7,7 @@ use super::requests::{as_strs, error_code, names, offset};
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::offsets::{OffsetToCommit, OffsetsAnswer, Producer, TransactionEnd};
+use kafka_coordination::group::streams::StreamsConfig;
 use kafka_coordination::group::{
     ConsumerGroupState, ConsumerHeartbeat, GroupConfig, GroupConfigError, GroupResponse,
     TopicExpression,
@@ -45,6 +46,9 @@ fn no_request_creates_a_group_beyond_the_limit_until_one_is_deleted() {
     assert_eq!(host.commit_offsets("three", Some(7), &[offset("a", 0)]), POLICY_VIOLATION);
     assert_eq!(host.join_consumer("three", "m", &["a"]), GROUP_MAX_SIZE_REACHED);
     assert_eq!(host.join_classic("three", None, &METADATA), GROUP_MAX_SIZE_REACHED);
+    let mut former = Client::new("i", &["a"]);
+    former.member_id = "former".into();
+    assert_eq!(error_code(&former.join(&mut host)), ErrorCode::UnknownMemberId);
     assert_eq!((host.coordinator.stats(), host.log.len()), before);
 
     assert_eq!(host.commit_offsets("one", None, &[offset("a", 1)]), NO_ERROR);
@@ -68,6 +72,7 @@ fn members_and_pending_member_ids_of_all_groups_share_a_limit() {
     assert_eq!(host.join_consumer("new", "n", &["a"]), GROUP_MAX_SIZE_REACHED);
     assert_eq!(host.join_classic("classic", Some("j"), &METADATA), GROUP_MAX_SIZE_REACHED);
     assert_eq!(host.join_classic("pending", None, &METADATA), GROUP_MAX_SIZE_REACHED);
+    assert_eq!(host.join_classic("new", None, &METADATA), GROUP_MAX_SIZE_REACHED);
     assert_eq!(host.coordinator.stats().all_groups, 3);
 
     assert_eq!(host.join_consumer(GROUP, "m", &["a", "b"]), NO_ERROR, "a member rejoins");
@@ -349,6 +354,21 @@ fn a_config_that_contradicts_itself_is_invalid() {
     assert_eq!(without_assignors.validate(), Err(GroupConfigError::Assignors));
 }
 
+#[test]
+fn a_config_has_its_documented_defaults_and_minimums() {
+    let config = |size, delay_ms| {
+        let config = GroupConfig::default().with_initial_rebalance_delay_ms(delay_ms);
+        config
+            .with_group_max_size(size)
+            .with_consumer_group_max_size(size)
+            .with_pending_members_max(size)
+    };
+    assert_eq!(config(0, -1), config(1, 0));
+    let (default, streams) = (GroupConfig::default(), StreamsConfig::default());
+    assert_eq!(default.streams_groups(), None);
+    assert_eq!(default.with_streams_groups(streams.clone()).streams_groups(), Some(&streams));
+}
+
 /// Each record key repeats the group id, and deleting a group or converting it to another type
 /// builds all of its records at once.
 #[test]
@@ -399,5 +419,19 @@ fn the_log_limit_counts_names_and_metadata_for_each_offset_and_is_freed_by_delet
         let ids: Vec<_> = ids.iter().map(String::as_str).collect();
         host.call(|it, env| it.delete_groups(REQUEST, &ids, env));
         assert_eq!(fill(&mut host), groups);
+    }
+}
+
+#[test]
+fn deleted_topics_and_repeated_partitions_use_up_no_memory() {
+    let mut host = Host::new(GroupConfig::default().with_bytes_max(50_000));
+    for name in &names(&"t".repeat(200), 200) {
+        assert_eq!(host.commit_offsets(name, Some(7), &[offset(name, 0)]), NO_ERROR);
+        assert!(host.coordinator.has_offsets(name));
+        assert_eq!(host.commit_offsets(name, None, &[offset(name, 0)]), NO_ERROR);
+        delete(&mut host, name);
+    }
+    for name in &names("g", 5) {
+        assert_eq!(host.commit_offsets(name, None, &vec![offset("a", 0); 500]), NO_ERROR);
     }
 }

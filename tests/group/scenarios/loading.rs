@@ -2,7 +2,8 @@
 
 use super::host::{GROUP, Host, REQUEST, commit, join_heartbeat};
 use kafka_coordination::group::{
-    ClassicGroupState, ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupResponse,
+    ClassicGroupState, ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupResponse, LeaveGroup,
+    LeavingMember,
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 
@@ -258,4 +259,22 @@ fn a_downgrade_keeps_a_duplicate_instance_id_for_only_one_member() {
     let group = inspect.classic().next().unwrap();
     let static_members = group.members.iter().filter(|it| it.instance_id.is_some());
     assert_eq!((group.members.len(), static_members.count()), (2, 1));
+}
+
+#[test]
+fn a_split_leave_needs_an_epoch_for_each_batch() {
+    for (epoch, remaining) in [(i32::MAX - 2, 0), (i32::MAX - 1, 2)] {
+        let mut host = Host::new(GroupConfig::default());
+        let members = &["m", "n"].map(|member_id| {
+            host.join_consumer(GROUP, member_id, &["a"]);
+            LeavingMember { member_id, instance_id: None }
+        });
+        let record = host.log.iter_mut().rfind(|it| it.0.starts_with(&CONSUMER_GROUP_METADATA_KEY));
+        // The group epoch follows the version of the value.
+        record.unwrap().1.as_mut().unwrap()[2..6].copy_from_slice(&epoch.to_be_bytes());
+        host.replay(GroupConfig::default().with_batch_max_bytes(1));
+        host.call(|it, env| it.loaded_at(0, 0, env));
+        host.call(|it, env| it.leave(REQUEST, &LeaveGroup { group_id: GROUP, members }, env));
+        assert_eq!(host.group().members.len(), remaining);
+    }
 }

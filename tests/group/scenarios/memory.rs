@@ -1,6 +1,6 @@
 //! `GroupStats::bytes` is an upper estimate of heap usage, for every kind of state.
 
-use super::host::{GROUP, Host, REQUEST, SESSION_TIMEOUT_MS, join_heartbeat};
+use super::host::{GROUP, Host, REQUEST, SESSION_TIMEOUT_MS, commit, join_heartbeat};
 use super::requests::{as_strs, names, offset};
 use bytes::Bytes;
 use kafka_coordination::group::offsets::OffsetToCommit;
@@ -46,6 +46,9 @@ fn offsets_take_no_more_than_the_estimate() {
     assert_estimate("long names", |host, index| {
         let name = format!("{metadata}{index}");
         host.commit_offsets(&name, None, &[offset(&name, 0), offset("a", 0)]);
+    });
+    assert_estimate("long ids without offsets", |host, index| {
+        host.commit_offsets(&format!("{index:5000}"), None, &[]);
     });
     assert_estimate("metadata", |host, index| {
         let offset = OffsetToCommit { metadata: &metadata, ..offset("a", index as i32) };
@@ -143,6 +146,16 @@ fn sparse_partition_indexes_allocate_no_capacity_for_the_gaps() {
     assert!(heap < 400_000, "{heap} bytes");
 }
 
+#[test]
+fn the_end_of_a_load_frees_the_spare_capacity_for_offsets() {
+    let mut host = Host::new(GroupConfig::default());
+    host.call(commit(GROUP, 0..2_000));
+    host.replay(GroupConfig::default());
+    let before = host.coordinator.stats().bytes;
+    host.call(|it, env| it.loaded_at(0, 0, env));
+    assert!(host.coordinator.stats().bytes < before);
+}
+
 /// Asserts that the memory that the estimate leaves out is small after a burst.
 #[track_caller]
 fn assert_released(burst: impl FnOnce(&mut Host)) {
@@ -202,4 +215,22 @@ fn a_rollback_of_many_new_groups_releases_them() {
         });
         assert_eq!((responses.len(), host.coordinator.stats().all_groups), (5_000, 0));
     });
+}
+
+#[test]
+fn a_deleted_group_is_counted_until_its_deletion_is_committed() {
+    let mut host = Host::new(GroupConfig::default());
+    for _ in 0..1_000 {
+        host.join_classic(GROUP, None, &Bytes::new());
+    }
+    let before = host.coordinator.stats().bytes;
+    host.advances_high_watermark = false;
+    host.call(|it, env| it.delete_groups(REQUEST, &[GROUP], env));
+    let stats = host.coordinator.stats();
+    assert!(stats.all_groups == 0 && (before..2 * before).contains(&stats.bytes), "{stats:?}");
+}
+
+#[test]
+fn deleted_topics_without_offsets_are_forgotten() {
+    assert_released(|host| (0..2_000).for_each(|_| _ = host.create_topic(&"t".repeat(249), 1)));
 }

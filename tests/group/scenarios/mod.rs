@@ -8,6 +8,7 @@ mod committed_reads;
 mod complexity;
 mod consumers;
 mod events;
+mod failed_writes;
 mod failover;
 mod host;
 mod identifiers;

@@ -23,6 +23,7 @@ fn groups_are_counted_by_state_through_rebalances_migrations_rollbacks_and_loads
     assert_eq!(states(&host.coordinator), [simple, ("classic", "CompletingRebalance", 1)]);
     host.sync("i", &[("a", &[0, 1])]);
     assert_eq!(states(&host.coordinator), [simple, ("classic", "Stable", 1)]);
+    assert_eq!(host.coordinator.stats().generations, 1);
 
     host.writes_until_failure = 0;
     host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
