@@ -94,6 +94,7 @@ fn a_share_group_counts_the_ids_of_its_members_and_cannot_be_deleted() {
         image: &ClusterImage::new(),
         random: &mut SeededRandom::new(1),
     };
+    groups.replay(&member, Some(b"\0\0")).unwrap();
     groups.loaded_at(0, 0, env);
     groups.delete_groups(RequestId(1), &["a"], env);
     let response =

@@ -369,3 +369,13 @@ fn the_debug_output_of_a_view_has_its_topics_and_its_member() {
     let text = with_view(Some(&GroupKind::Consumer), |view| format!("{view:?}"));
     assert!(text.contains("Known") && text.contains("epoch: 5"), "{text}");
 }
+
+#[test]
+fn a_dead_group_is_unknown_to_a_deletion_of_offsets() {
+    let mut offsets = loaded_offsets(OffsetsConfig::default());
+    let GroupView::Classic(simple) = GroupView::SIMPLE else { panic!("it is a classic group") };
+    let dead = GroupView::Classic(ClassicView { state: ClassicState::Dead, ..simple });
+    offsets.delete(RequestId(1), "g", &[("x", 0)], Some(&dead), NOW, at_ms(0));
+    let unknown = OffsetsAnswer::Delete(Err(OffsetsError::UnknownGroup));
+    assert_eq!(response_of(offsets.poll_effect()), (1, unknown));
+}
