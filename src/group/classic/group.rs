@@ -158,7 +158,7 @@ impl ClassicGroup {
 
     /// Recomputes `generation_bytes`. Call it whenever topics or assignments may have grown.
     /// O(members and topics), as are all operations that grow them.
-    pub(super) fn recompute_bytes(&mut self) {
+    pub(in crate::group) fn recompute_bytes(&mut self) {
         let topics = self.topics.as_ref().map_or(0, |topics| {
             let names = topics.iter().map(|topic| heap::allocation(topic.len()));
             heap::array::<TopicName>(topics.capacity()) + names.sum::<usize>()

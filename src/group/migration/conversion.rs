@@ -299,6 +299,7 @@ impl ConsumerGroupMut<'_> {
         sort(&mut fenced);
         let mut classic = self.downgrade(leaving_members, None, group.epoch());
         classic.fenced_consumers = fenced.into();
+        classic.recompute_bytes();
         Some(classic)
     }
 

@@ -35,17 +35,11 @@ impl Client {
     pub(super) fn send_join(&self, groups: &mut GroupCoordinator, env: &mut GroupEnv<'_>) {
         let metadata = &self.metadata;
         let protocols = self.protocols.iter().map(|name| GroupProtocol { name, metadata });
+        let protocols: Vec<_> = protocols.collect();
         let join = JoinGroup {
-            version: 9,
-            group_id: GROUP,
             member_id: &self.member_id,
-            instance_id: Some(self.instance_id),
-            client_id: "c",
-            client_host: "h",
-            session_timeout_ms: SESSION_TIMEOUT_MS,
-            rebalance_timeout_ms: 60_000,
             protocol_type: self.protocol_type,
-            protocols: &protocols.collect::<Vec<_>>(),
+            ..join_request(self.instance_id, &protocols)
         };
         groups.join(REQUEST, &join, env);
     }
@@ -113,6 +107,25 @@ impl Client {
             Some(GroupResponse::Heartbeat(result)) => result,
             other => panic!("{other:?}"),
         }
+    }
+}
+
+/// The `JoinGroup` request of a static member that has just started.
+pub(super) const fn join_request<'a>(
+    instance_id: &'a str,
+    protocols: &'a [GroupProtocol<'a>],
+) -> JoinGroup<'a> {
+    JoinGroup {
+        version: 9,
+        group_id: GROUP,
+        member_id: "",
+        instance_id: Some(instance_id),
+        client_id: "c",
+        client_host: "h",
+        session_timeout_ms: SESSION_TIMEOUT_MS,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: "consumer",
+        protocols,
     }
 }
 

@@ -16,6 +16,7 @@ mod large_groups;
 mod late_results;
 mod limits;
 mod loading;
+mod member_memory;
 mod memory;
 mod migration;
 mod racks;
