@@ -389,7 +389,7 @@ impl Members {
         }
         self.bytes += member.metadata_bytes();
         self.rebalance_timeouts.add(member.rebalance_timeout_ms);
-        self.awaiting_join += usize::from(member.join.is_some());
+        debug_assert!(member.join.is_none(), "its `JoinGroup` was answered before its removal");
         self.pending_syncs += usize::from(member.is_sync_pending);
         if let Some(slot) = self.slots.existing_mut(key) {
             slot.member = Some(Box::new(member));

@@ -510,7 +510,6 @@ impl<'g> AssignorInput<'g> {
         let (mut rest, mut owned, mut ranges) = (&*partitions, Vec::new(), Vec::new());
         let lists: Vec<_> = self.subscriptions.iter().map(|it| self.topic_indexes(it)).collect();
         let subscriptions = match *self.subscriptions {
-            [] => Subscriptions::Same,
             [only] if only.regex().is_none() || only.topics.is_empty() => Subscriptions::Same,
             _ => Subscriptions::Mixed,
         };

@@ -176,12 +176,16 @@ impl Backoff {
 
     /// Ends the back-off of assignments. Returns whether one was running.
     pub(in crate::group) fn clear_rebalance(&mut self, now: Monotonic) -> bool {
-        self.rebalance.take().is_some_and(|(until, _)| now < until)
+        let was_running = self.may_rebalance(now).is_err();
+        self.rebalance = None;
+        was_running
     }
 
     /// Ends the back-off of regex resolution. Returns whether one was running.
     pub(in crate::group) fn clear_resolution(&mut self, now: Monotonic) -> bool {
-        self.resolution.take().is_some_and(|until| now < until)
+        let was_running = !self.may_resolve(now);
+        self.resolution = None;
+        was_running
     }
 
     /// Returns whether the last regex resolution failed, and clears its back-off. Call it when the
