@@ -331,4 +331,17 @@ mod tests {
         counts.remove(&other);
         assert_eq!(counts.counts.len(), 0);
     }
+
+    #[test]
+    fn the_table_shrinks_only_when_it_is_nearly_empty() {
+        let protocol = |index| Protocol::new(alloc::format!("p{index}").into(), &[]);
+        let protocols: Vec<_> = (0..1_000).map(protocol).collect();
+        let mut counts = ProtocolCounts::new(3);
+        counts.add(&protocols);
+        let full = counts.table_bytes();
+        counts.remove(&protocols[..500]);
+        assert_eq!(counts.table_bytes(), full);
+        counts.remove(&protocols[500..990]);
+        assert!(counts.table_bytes() < full / 10);
+    }
 }

@@ -133,6 +133,14 @@ fn the_oldest_pending_member_id_is_evicted() {
 }
 
 #[test]
+fn an_unknown_member_id_does_not_count_against_the_member_limit() {
+    let mut host = Host::new(GroupConfig::default().with_members_max(1), &[]);
+    static_join(&mut host, ("", "i"), &["range"]);
+    let request = static_join(&mut host, ("expired", "j"), &["range"]);
+    assert_eq!(host.error_code(request), Some(ErrorCode::UnknownMemberId));
+}
+
+#[test]
 fn a_string_too_long_for_a_record_is_rejected() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default(), &[]);
@@ -260,7 +268,7 @@ fn an_inconsistent_record_loads_as_a_usable_group() {
     let response = host.join_response(rejoin).unwrap();
     assert_eq!((response.generation, response.leader.as_deref()), (4, Some("b")));
     // Group "h" has no protocol, so no member could join it if it kept its members.
-    assert_eq!(host.coordinator.describe("h").unwrap().state(), ClassicGroupState::Empty);
+    assert_eq!(host.coordinator.describe("h").unwrap().state().to_string(), "Empty");
 }
 
 #[test]

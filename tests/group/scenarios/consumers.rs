@@ -1,14 +1,16 @@
 //! Consumer groups with rejected requests, failed writes, faulty assignors and unusual clients.
 
 use super::classic_client::call_without_appending;
-use super::host::{Host, REQUEST, join_heartbeat};
-use kafka_coordination::ErrorCode;
+use super::host::{GROUP, Host, REQUEST, join_heartbeat};
+use super::requests::{as_strs, names};
 use kafka_coordination::group::assignor::{
     Assignor, AssignorError, GroupAssignment, GroupSpec, UniformAssignor,
 };
 use kafka_coordination::group::{
-    ConsumerGroupError, ConsumerHeartbeat, GroupConfig, GroupResponse, GroupWriteId,
+    ConsumerGroupError, ConsumerHeartbeat, CurrentAssignment, GroupConfig, GroupResponse,
+    GroupWriteId, TopicExpression,
 };
+use kafka_coordination::{ErrorCode, TopicId};
 use std::sync::Arc;
 
 pub(super) const SESSION_TIMEOUT_MS: i32 = 45_000;
@@ -175,6 +177,9 @@ fn an_empty_group_expires_after_a_rolled_back_join() {
     });
     host.call(|it, env| it.inspect().sweep(env));
     fail_write(&mut host, write);
+    host.advance(10_000);
+    let session = i64::from(SESSION_TIMEOUT_MS);
+    host.call(|it, env| assert!(it.next_deadline() > Some(env.now.saturating_add(session))));
     host.advance(600_000);
     assert_eq!(host.group_count(), 0);
 }
@@ -195,7 +200,9 @@ fn strings_too_long_for_a_member_record_are_rejected() {
     for (length, result) in [(32_767, Ok(())), (32_768, Err(ConsumerGroupError::Failed))] {
         let string = &*"x".repeat(length);
         let (topics, join_request) = (["a", string], join_heartbeat("m", &["a"]));
+        let expression = Some(TopicExpression { text: string, compiles: true });
         for heartbeat in [
+            ConsumerHeartbeat { expression, ..join_request },
             ConsumerHeartbeat { instance_id: Some(string), ..join_request },
             ConsumerHeartbeat { rack_id: Some(string), ..join_request },
             ConsumerHeartbeat { client_id: string, ..join_request },
@@ -204,7 +211,58 @@ fn strings_too_long_for_a_member_record_are_rejected() {
         ] {
             let mut host = host();
             assert_eq!(send_heartbeat(&mut host, &heartbeat).map(drop), result);
-            assert_eq!(host.log.is_empty(), result.is_err());
+            assert_eq!((host.log.is_empty(), host.reload()), (result.is_err(), 0));
         }
     }
+}
+
+#[test]
+fn a_new_member_moves_no_partition_between_the_others() {
+    let (mut host, topics) = (host(), names("t", 12));
+    for topic in &topics {
+        host.create_topic(topic, 1);
+    }
+    let [_, before, after] = ["z", "y", "x"].map(|id| {
+        host.consumer_heartbeat(&join_heartbeat(id, &as_strs(&topics)));
+        host.group().members
+    });
+    for (before, after) in before.iter().zip(&after[1..]) {
+        assert!(after.target.iter().all(|it| before.target.contains(it)), "{after:?}");
+    }
+}
+
+#[test]
+fn a_revocation_that_follows_a_completed_one_has_its_own_timeout() {
+    let mut host = host();
+    host.consumer_heartbeat(&join_heartbeat("m", &["a", "b"]));
+    let all = [1, 2].map(|id| (TopicId::from_u128(id), &[0, 1][..]));
+    for (topics, owned) in [(&["a"][..], Some(&all[..])), (&[], Some(&all[..1]))] {
+        let heartbeat = ConsumerHeartbeat { member_epoch: 2, owned, ..join_heartbeat("m", topics) };
+        assert_eq!(send_heartbeat(&mut host, &heartbeat), Ok(2));
+        host.advance(40_000);
+    }
+    assert_eq!(host.group().state.to_string(), "Reconciling");
+}
+
+#[test]
+fn a_new_member_has_no_previous_epoch() {
+    assert_eq!(CurrentAssignment::NEW.former_epoch, -1);
+}
+
+#[test]
+fn a_member_that_was_loaded_without_metadata_has_no_rebalance_timeout() {
+    let mut host = host();
+    let join = join_heartbeat("m", &["a"]);
+    host.consumer_heartbeat(&join);
+    host.log.retain(|(key, _)| key[..2] != [0, 5]);
+    host.reload();
+    assert_eq!(host.fetch_offsets(GROUP, Some(("m", 2))), Ok(vec![]));
+    host.consumer_heartbeat(&ConsumerHeartbeat {
+        member_epoch: 2,
+        rebalance_timeout_ms: -1,
+        ..join
+    });
+    let (_, metadata) = host.log.iter().find(|(key, _)| key[..2] == [0, 5]).unwrap();
+    // The timeout is followed by a null assignor and the tagged fields.
+    assert!(metadata.as_ref().unwrap().windows(5).any(|it| it == [255, 255, 255, 255, 0]));
 }

@@ -1,11 +1,11 @@
 //! Groups whose records exceed the maximum batch size, and the backoff after such failures.
 
-use super::classic_client::Client;
+use super::classic_client::{Client, join_request};
 use super::host::{GROUP, Host, Partitions, REQUEST, SESSION_TIMEOUT_MS, join_heartbeat};
 use super::requests::{as_strs, error_code, names};
 use kafka_coordination::group::{
     ClassicGroupError, ConsumerGroupError, ConsumerGroupState, ConsumerHeartbeat, GroupConfig,
-    GroupResponse, LeaveGroup, LeavingMember,
+    GroupProtocol, GroupResponse, LeaveGroup, LeavingMember,
 };
 use kafka_coordination::{ErrorCode, TopicIdPartition};
 use std::collections::BTreeSet;
@@ -14,8 +14,12 @@ const MAX_BATCH_BYTES: usize = 2_000;
 const TOPICS: &[&str] = &["a", "wide"];
 
 fn host() -> Host {
-    let mut host = Host::new(GroupConfig::default().with_batch_max_bytes(MAX_BATCH_BYTES));
-    host.log_max_batch_bytes = MAX_BATCH_BYTES;
+    host_with_batches_of(MAX_BATCH_BYTES)
+}
+
+fn host_with_batches_of(bytes: usize) -> Host {
+    let mut host = Host::new(GroupConfig::default().with_batch_max_bytes(bytes));
+    host.log_max_batch_bytes = bytes;
     host
 }
 
@@ -62,13 +66,43 @@ fn a_split_assignment_recovers_from_a_failure_after_any_batch() {
         assert_eq!(host.join_consumer(GROUP, "00", TOPICS), ErrorCode::CoordinatorNotAvailable);
         host.writes_until_failure = usize::MAX;
         let before_reload = host.group();
-        count_target_partitions(&mut host);
+        assert!(count_target_partitions(&mut host) >= 20 * 95, "members keep what does not move");
         host.reload();
         assert_eq!(host.group(), before_reload, "after {successful_writes} batches");
         assert_eq!(host.join_consumer(GROUP, "00", TOPICS), ErrorCode::None);
         assert_eq!(count_target_partitions(&mut host), 2_002);
         assert!(host.group().members.iter().all(|member| member.target.len() >= 95));
     }
+}
+
+/// Counts the `ConsumerGroupTargetAssignmentMember` records of the log.
+fn count_target_records(host: &Host) -> usize {
+    host.log.iter().filter(|(key, _)| key[..2] == [0, 7]).count()
+}
+
+#[test]
+fn a_split_assignment_writes_a_target_that_only_grows_once() {
+    let (mut host, topics) = (host(), names("t", 120));
+    for id in names("m", 4) {
+        host.join_consumer(GROUP, &id, &as_strs(&topics));
+    }
+    for topic in &topics {
+        host.create_topic(topic, 1);
+    }
+    host.log.clear();
+    assert_eq!(host.join_consumer(GROUP, "m-0", &as_strs(&topics)), ErrorCode::None);
+    assert_eq!(count_target_records(&host), 4);
+}
+
+#[test]
+fn an_assignment_that_fits_a_batch_writes_each_target_once() {
+    let (mut host, group_id) = (host(), &*"g".repeat(60));
+    host.create_topic("wide", 90);
+    for id in names("member", 3) {
+        let join = join_heartbeat(&id, TOPICS);
+        host.consumer_heartbeat(&ConsumerHeartbeat { group_id, assignor: Some("range"), ..join });
+    }
+    assert_eq!(count_target_records(&host), 1 + 2 + 3);
 }
 
 #[test]
@@ -104,6 +138,7 @@ fn an_oversized_upgrade_fails_and_is_not_retried_immediately() {
     let writes = host.writes;
     assert_eq!(host.consumer_heartbeat(&join_heartbeat("m", &["a"])), [too_large]);
     assert_eq!((host.writes, host.coordinator.stats().members), (writes, 20));
+    host.call(|it, env| assert!(it.inspect().end_rebalance_backoff(GROUP, env)));
 }
 
 #[test]
@@ -239,6 +274,53 @@ fn a_classic_group_that_exceeds_a_batch_continues_without_its_newest_members() {
     assert_eq!(error_code(&new.join(&mut host)), ErrorCode::None);
 }
 
+/// The size of a batch with the record of four members, if the record's framing is the longest.
+fn batch_of_four_members() -> usize {
+    let mut host = host();
+    let clients = classic_group(&mut host, 4);
+    assign(&mut host, &clients, ONE_PARTITION).unwrap();
+    let (key, value) = host.log.pop().unwrap();
+    61 + 23 + key.len() + value.unwrap().len()
+}
+
+#[test]
+fn a_classic_group_keeps_and_admits_exactly_the_members_that_fit_a_batch() {
+    let four = batch_of_four_members();
+    for (max, kept) in [(four, 4), (four - 1, 3)] {
+        let mut host = host_with_batches_of(max);
+        let clients = classic_group(&mut host, 5);
+        assert_eq!(assign(&mut host, &clients, ONE_PARTITION), Err(ErrorCode::RebalanceInProgress));
+        assert_eq!(host.coordinator.stats().members, kept);
+        // The record has only the metadata of the selected protocol.
+        let unselected = GroupProtocol { name: "range", metadata: &vec![0; max].into() };
+        let protocols =
+            [unselected, GroupProtocol { name: "sticky", metadata: &clients[0].metadata }];
+        leave(&mut host, &names("i", 1));
+        let codes = ["i-8", "i-9"].map(|id| {
+            error_code(&host.call(|it, env| it.join(REQUEST, &join_request(id, &protocols), env)))
+        });
+        assert_eq!(codes, [ErrorCode::None, ErrorCode::GroupMaxSizeReached]);
+    }
+    // No removal helps if the log rejects a record that fits.
+    let mut host = host_with_batches_of(four);
+    let clients = classic_group(&mut host, 4);
+    host.log_max_batch_bytes = 0;
+    assert_eq!(assign(&mut host, &clients, ONE_PARTITION), Err(ErrorCode::UnknownServerError));
+}
+
+#[test]
+fn a_classic_member_is_removed_before_newer_members_only_if_it_is_twice_as_large() {
+    // A member takes about 110 bytes, and each partition 4.
+    for (partitions, removed) in [(15, 3), (40, 1)] {
+        let mut host = host_with_batches_of(batch_of_four_members());
+        let clients = classic_group(&mut host, 4);
+        let larger = [("a", &[0; 40][..partitions])];
+        let assigned = [ONE_PARTITION, &larger, ONE_PARTITION, ONE_PARTITION];
+        clients[0].sync(&mut host, &clients.iter().zip(assigned).collect::<Vec<_>>()).unwrap_err();
+        assert_eq!(clients[removed].heartbeat(&mut host), Err(ClassicGroupError::UnknownMember));
+    }
+}
+
 #[test]
 fn a_classic_member_whose_metadata_outgrows_a_batch_is_removed_alone() {
     let mut host = host();
@@ -334,4 +416,26 @@ fn a_regex_beyond_the_memory_limit_neither_blocks_nor_rebalances_the_others() {
         host.advance(10_001);
     }
     assert_eq!(epochs, [epochs[0]; 3]);
+}
+
+#[test]
+fn a_resolution_or_a_leave_that_fits_a_batch_bumps_the_epoch_once() {
+    let (mut host, group_id) = (host(), &*"g".repeat(60));
+    let members = ["first-member", "second-member"].map(|member_id| {
+        host.join_with_regex(group_id, member_id, "t.*");
+        LeavingMember { member_id, instance_id: None }
+    });
+    let before = host.coordinator.stats();
+    host.resolve_regexes(group_id, &[("t.*", &as_strs(&names(&"t".repeat(30), 30)))]);
+    host.call(|it, env| it.leave(REQUEST, &LeaveGroup { group_id, members: &members }, env));
+    let after = host.coordinator.stats();
+    assert_eq!((after.epochs, after.comparisons), (before.epochs + 2, before.comparisons + 2));
+}
+
+#[test]
+fn a_member_cannot_subscribe_to_more_partitions_than_fit_the_memory_limit() {
+    let mut host = Host::new(GroupConfig::default().with_bytes_max(50_000));
+    host.create_topic("wide", 2_000);
+    assert_eq!(host.join_consumer(GROUP, "m", &["a"]), ErrorCode::None);
+    assert_eq!(host.join_consumer(GROUP, "m", TOPICS), ErrorCode::GroupMaxSizeReached);
 }

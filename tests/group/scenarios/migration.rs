@@ -1,10 +1,12 @@
 //! Requests that race with an upgrade or downgrade, and revocations in progress during a migration.
 
-use super::classic_client::{Client, form_stable_group};
+use super::classic_client::{Client, form_stable_group, join_request};
 use super::host::{GROUP, Host, REQUEST, assignment, join_heartbeat, subscription};
+use super::requests::error_code;
+use kafka_coordination::ErrorCode;
 use kafka_coordination::group::{
-    ClassicGroupError, ConsumerGroupError, ConsumerHeartbeat, GroupConfig, GroupResponse,
-    LeaveGroup, LeavingMember,
+    ClassicGroupError, ConsumerGroupError, ConsumerHeartbeat, GroupConfig, GroupProtocol,
+    GroupResponse, JoinGroup, LeaveGroup, LeavingMember,
 };
 
 /// A client with two assignors, like the Java client's default, and a client with only the second.
@@ -108,4 +110,45 @@ fn an_upgrade_leaves_a_partition_with_the_member_that_is_revoking_it() {
     owner.metadata = subscription(&["a"], &[]);
     owner.join(&mut host);
     assert_eq!(new_member_partition_counts(&mut host), (1, 1));
+}
+
+const STATIC_JOIN: ConsumerHeartbeat<'_> =
+    ConsumerHeartbeat { instance_id: Some("i"), ..join_heartbeat("m", &["a"]) };
+
+#[test]
+fn a_downgrade_by_a_static_member_rebalances_unless_all_have_synced_and_it_can_skip_assigning() {
+    let protocols = [GroupProtocol { name: "sticky", metadata: &subscription(&["a"], &[]) }];
+    for (has_synced, version, is_stable) in [(true, 9, true), (true, 8, false), (false, 9, false)] {
+        let mut host = Host::new(GroupConfig::default());
+        host.consumer_heartbeat(&STATIC_JOIN);
+        let mut other = Client::new("j", &["b"]);
+        other.join(&mut host);
+        if has_synced {
+            other.sync(&mut host, &[]).unwrap();
+        }
+        let join = JoinGroup { version, ..join_request("i", &protocols) };
+        host.call(|it, env| it.join(REQUEST, &join, env));
+        assert_eq!(other.heartbeat(&mut host).is_ok(), is_stable, "{has_synced} {version}");
+    }
+}
+
+#[test]
+fn a_member_that_restarts_with_the_classic_protocol_keeps_its_vote_for_an_assignor() {
+    let mut host = Host::new(GroupConfig::default());
+    host.consumer_heartbeat(&ConsumerHeartbeat { assignor: Some("range"), ..STATIC_JOIN });
+    host.consumer_heartbeat(&join_heartbeat("n", &["a"]));
+    Client::new("i", &["a"]).join(&mut host);
+    assert_eq!(&*host.group().assignor, "range");
+}
+
+#[test]
+fn a_classic_member_id_too_long_for_a_record_is_rejected() {
+    let mut host = Host::new(GroupConfig::default());
+    host.consumer_heartbeat(&STATIC_JOIN);
+    let mut client = Client::new("j", &["a"]);
+    let codes = [32_767, 32_768].map(|length| {
+        client.member_id = "x".repeat(length);
+        error_code(&client.join(&mut host))
+    });
+    assert_eq!(codes, [ErrorCode::UnknownMemberId, ErrorCode::UnknownServerError]);
 }

@@ -76,6 +76,7 @@ fn what_is_unknown_has_no_rack() {
     image.apply(&delta).unwrap();
     let racks = Racks::new(&[None, Some("west")], &image);
     assert_eq!([0, 1, 2].map(|it| racks.of_member(it)), [None, Some("west"), None]);
+    assert!(format!("{racks:?}").contains("west"));
     assert_eq!(racks.of_partition(TOPIC, 0).collect::<Vec<_>>(), ["east", "east"]);
     for (topic, partition) in [(TOPIC, 1), (TOPIC, -1), (TopicId::from_u128(2), 0)] {
         assert_eq!(racks.of_partition(topic, partition).count(), 0);
@@ -87,6 +88,7 @@ fn racks_do_not_change_the_default_assignment() {
     let targets = |racks: [Option<&str>; 2]| {
         let config =
             GroupConfig::default().with_consumer_assignors(vec![Arc::new(UniformAssignor)]);
+        assert!(format!("{config:?}").contains("uniform"));
         let mut host = Host::new(config);
         host.apply(ImageDelta::new(2).register_broker(1, Some("east")));
         targets_after_join(&mut host, "a", racks[0]);

@@ -1,9 +1,12 @@
-//! A member's regex changes to one that matches fewer topics.
+//! A member's regex changes to one that matches fewer topics, and resolutions that are out of date.
 
-use super::host::{GROUP, Host, join_heartbeat};
+use super::host::{GROUP, Host, REQUEST, join_heartbeat};
+use super::requests::error_code;
 use kafka_coordination::group::{
-    ConsumerGroupState, ConsumerHeartbeat, GroupConfig, ResolvedExpressions, TopicExpression,
+    ConsumerGroupState, ConsumerHeartbeat, GroupConfig, GroupOutput, ResolvedExpressions,
+    TopicExpression,
 };
+use kafka_coordination::{ErrorCode, Timestamp};
 
 /// A member joins with a regex, and owns nothing.
 fn subscribe(host: &mut Host, member_id: &str, topics: &[&str], pattern: &str) {
@@ -92,4 +95,53 @@ fn the_partitions_of_a_member_whose_regex_cannot_be_resolved_go_to_the_others() 
         epochs.push(host.group().epoch);
     }
     assert_eq!(epochs, [epochs[0]; 3]);
+}
+
+#[test]
+fn a_target_is_stale_if_only_its_last_partition_no_longer_matches() {
+    let mut host = Host::new(GroupConfig::default());
+    host.create_topic("a", 1);
+    stabilize(&mut host, &["b"], "a.*");
+    resolve(&mut host);
+    let by_range = ConsumerHeartbeat { assignor: Some("range"), ..join_heartbeat("m", &["b"]) };
+    host.consumer_heartbeat(&by_range);
+    assert_eq!(stabilize(&mut host, &["b"], "a.*"), [3, 0]);
+    subscribe(&mut host, "m", &["b"], "nothing.*");
+    resolve(&mut host);
+    assert_eq!(stabilize(&mut host, &["b"], "nothing.*"), [2, 1]);
+}
+
+#[test]
+fn a_resolution_is_ignored_only_if_its_image_is_older_and_it_has_not_started_later() {
+    for (image_offset, ms, is_ignored) in [(0, 0, true), (0, 1, false), (1, 0, false)] {
+        let mut host = Host::new(GroupConfig::default());
+        subscribe(&mut host, "m", &[], "a.*");
+        host.resolve_regexes(GROUP, &[("a.*", &["a"])]);
+        let (epoch, started) = (host.group().epoch, Timestamp::from_millis(ms));
+        let resolved = ResolvedExpressions { image_offset, started, topics: &[("a.*", &[])] };
+        host.call(|groups, env| groups.resolved(GROUP, Some(&resolved), env));
+        assert_eq!(host.group().epoch == epoch, is_ignored, "{resolved:?}");
+    }
+}
+
+#[test]
+fn a_loaded_regex_without_subscribers_is_neither_resolved_nor_taken_as_valid() {
+    let mut host = group_after_the_change(&[]);
+    subscribe(&mut host, "n", &[], "nothing.*");
+    host.log.retain(|(_, value)| value.is_some());
+    host.reload();
+    let join = |text, compiles| ConsumerHeartbeat {
+        expression: Some(TopicExpression { text, compiles }),
+        ..join_heartbeat("n", &[])
+    };
+    let responses = host.consumer_heartbeat(&join("a.*", false));
+    assert_eq!(error_code(&responses), ErrorCode::InvalidRegularExpression);
+    host.call(|groups, env| {
+        groups.consumer_heartbeat(REQUEST, &join("b", true), env);
+        let Some(GroupOutput::ResolveRegexes { regexes, .. }) = groups.poll() else { panic!() };
+        assert_eq!(regexes.join(" "), "b nothing.*");
+    });
+    host.log.clear();
+    resolve(&mut host);
+    assert!(!host.log.iter().any(|(key, _)| key.ends_with(b"a.*")));
 }

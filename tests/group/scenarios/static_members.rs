@@ -146,8 +146,35 @@ fn a_member_id_that_was_received_survives_the_failure_of_its_write() {
 fn a_member_id_that_was_not_received_is_rolled_back() {
     let (mut host, _, follower) = classic_group();
     host.log_max_batch_bytes = 0;
-    Client::new("j", &["a"]).join(&mut host);
+    let [_, before, after] = [(); 3].map(|()| {
+        Client::new("j", &["a"; 1_000]).join(&mut host);
+        host.coordinator.stats().bytes
+    });
+    assert!(after < before + 1_000, "{before} bytes, then {after}");
     assert_eq!(follower.heartbeat(&mut host), Ok(()));
+    let group = host.coordinator.describe(GROUP).unwrap();
+    assert!(group.members().all(|it| it.metadata == &*follower.metadata));
+}
+
+#[test]
+fn a_member_id_that_a_failed_upgrade_has_sent_causes_a_rebalance_if_its_write_times_out() {
+    let (mut host, ..) = classic_group();
+    host.advances_high_watermark = false;
+    Client::new("j", &["a"]).join(&mut host);
+    host.log_max_batch_bytes = 0;
+    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
+    host.advance(5_000);
+    let state = host.coordinator.describe(GROUP).unwrap().state();
+    assert_eq!(state, ClassicGroupState::PreparingRebalance);
+}
+
+#[test]
+fn a_member_that_has_missed_a_generation_cannot_sync_with_a_protocol_that_it_lacks() {
+    let (mut host, mut leader, mut absent) = classic_group();
+    leader.join(&mut host);
+    host.call(|groups, env| groups.inspect().end_phase(GROUP, env));
+    (absent.generation, absent.protocol) = (2, Some("range".into()));
+    assert_eq!(absent.sync(&mut host, &[]), Err(ClassicGroupError::Protocols));
 }
 
 #[test]

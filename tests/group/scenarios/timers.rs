@@ -34,6 +34,23 @@ fn heartbeat(host: &mut Host) -> impl Fn(&mut GroupCoordinator, &mut GroupEnv<'_
     }
 }
 
+/// Returns a call that sends the classic member's `SyncGroup`.
+fn sync(host: &mut Host) -> impl Fn(&mut GroupCoordinator, &mut GroupEnv<'_>) + use<> {
+    let (id, generation) = classic_member(host);
+    move |groups, env| {
+        let sync = SyncGroup {
+            group_id: GROUP,
+            member_id: &id,
+            instance_id: None,
+            generation,
+            protocol_type: None,
+            protocol: None,
+            assignments: &[],
+        };
+        groups.sync(REQUEST, &sync, env);
+    }
+}
+
 /// Lets writes succeed again, and asserts that the classic member's heartbeats succeed for 30
 /// seconds.
 fn assert_classic_member_stays(host: &mut Host) {
@@ -149,22 +166,13 @@ fn a_classic_member_need_not_rejoin_after_a_timeout_and_a_rollback() {
 #[test]
 fn a_sync_completed_during_a_rolled_back_downgrade_cancels_the_sync_timeout() {
     let mut host = mixed_group(20_000);
-    let (id, generation) = classic_member(&mut host);
-    let sync = SyncGroup {
-        group_id: GROUP,
-        member_id: &id,
-        instance_id: None,
-        generation,
-        protocol_type: None,
-        protocol: None,
-        assignments: &[],
-    };
+    let sync = sync(&mut host);
     host.advances_high_watermark = false;
     host.call(commit("other", [0]));
     host.log_max_batch_bytes = 0;
     let end = host.log.len() as i64;
     let responses = host.call(|it, env| {
-        it.sync(REQUEST, &sync, env);
+        sync(it, env);
         let leave_request = ConsumerHeartbeat { member_epoch: -1, ..join_heartbeat("m", &["a"]) };
         it.consumer_heartbeat(REQUEST, &leave_request, env);
         it.committed(end, env);
@@ -229,4 +237,44 @@ fn a_classic_member_whose_join_timed_out_expires_with_its_session() {
     assert!(
         host.coordinator.inspect().consumer_members(GROUP).iter().all(|it| it.classic.is_none())
     );
+}
+
+#[test]
+fn a_rejected_removal_is_retried_after_half_a_second_unless_the_member_has_synced() {
+    for (has_synced, members) in [(false, 1), (true, 2)] {
+        let mut host = mixed_group(1_000);
+        host.advances_high_watermark = false;
+        host.call(commit("other", [0]));
+        if has_synced {
+            let sync = sync(&mut host);
+            host.call(sync);
+        }
+        let removal = call_without_appending(&mut host, |it, env| {
+            env.now = env.now.saturating_add(1_000);
+            it.handle_timeout(env);
+        });
+        host.advance(1_200);
+        let end = host.log.len() as i64;
+        host.call(|it, env| it.committed(end, env));
+        host.call(|it, env| it.appended(removal, Err(ErrorCode::NotEnoughReplicas), env));
+        host.advance(499);
+        assert_eq!(host.group().members.len(), 2);
+        host.advance(1);
+        assert_eq!(host.group().members.len(), members);
+    }
+}
+
+#[test]
+fn a_write_to_an_empty_group_does_not_postpone_the_expiry_of_its_offsets() {
+    let mut host = Host::new(GroupConfig::default().with_offsets_retention_ms(500_000));
+    host.call(commit(GROUP, [0]));
+    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
+    // Without the member's records, the group is empty and its metadata hash is out of date.
+    host.log.retain(|(key, _)| !key.ends_with(b"m"));
+    host.reload();
+    host.advance(300_000);
+    host.resolve_regexes(GROUP, &[("a.*", &[])]);
+    assert_eq!(host.group().epoch, 3);
+    host.advance(300_000);
+    assert_eq!(host.coordinator.stats().offsets, 0);
 }

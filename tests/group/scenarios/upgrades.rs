@@ -157,6 +157,16 @@ fn an_upgrade_after_a_load_keeps_partitions_whose_revocation_is_unconfirmed() {
 }
 
 #[test]
+fn the_report_of_a_new_member_takes_precedence_over_an_unconfirmed_revocation() {
+    let mut host = stable_classic_group("i", BOTH_TOPICS, ALL_PARTITIONS);
+    host.join("i", BOTH_TOPICS, ALL_PARTITIONS);
+    host.sync("i", &[("a", &[0, 1])]);
+    host.join("j", BOTH_TOPICS, &[("b", &[0, 1])]);
+    host.consumer_heartbeat(&join_heartbeat("m", BOTH_TOPICS));
+    assert_eq!(["i", "j"].map(|it| owned_count(&mut host, it)), [2, 2]);
+}
+
+#[test]
 fn a_member_owns_all_reported_partitions_even_if_it_lists_a_topic_twice() {
     for report in [[0, 1], [1, 0]] {
         let mut host = stable_classic_group("i", &["a"], &[("a", &[0, 1])]);
