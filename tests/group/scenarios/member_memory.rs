@@ -70,9 +70,9 @@ fn assert_counted(part: &str, send: impl Fn(&mut Host, &str)) {
         let freed = allocation_counter::measure(|| drop(host.coordinator));
         (bytes, freed.bytes_current.unsigned_abs() as usize)
     });
-    let (counted, heap) = (long.0 - short.0, long.1 - short.1);
-    // A short text is counted even where it is stored inline.
-    assert!((heap - 100..4 * heap).contains(&counted), "{part}: {counted} bytes for {heap}");
+    let (counted, heap) = (long.0.saturating_sub(short.0), long.1.saturating_sub(short.1));
+    // A short text is counted even where it is stored inline. Shared memory counts for each owner.
+    assert!(heap <= counted + 100 && counted <= 8 * heap, "{part}: {counted} bytes for {heap}");
 }
 
 #[test]
