@@ -169,6 +169,34 @@ fn batches_are_gathered_only_for_a_round_and_only_once() {
     }
 }
 
+fn gatherings_of_next_check(host: &mut Host) -> usize {
+    let events = events(|| host.advance(CHECK_INTERVAL_MS));
+    events.iter().filter(|it| it.starts_with("DEBUG new batches are gathered")).count()
+}
+
+#[test]
+fn writes_with_only_one_partition_are_not_gathered() {
+    let mut host = Host::new(compacting_config());
+    host.add_topic("orders", 1, &EAGER);
+    let header = BatchHeader::new(host.clock.timestamp());
+    for _ in 0..WRITES {
+        host.produce("orders", 0, keyed(header, &["key=value"])).unwrap();
+    }
+    assert_eq!(gatherings_of_next_check(&mut host), 0);
+    assert_eq!(host.fetch("orders", 0, 0).unwrap(), ["value"]);
+}
+
+#[test]
+fn a_gathering_holds_only_as_many_batches_as_the_queue() {
+    // The batches of `orders` have about 1.2 MB.
+    for (queued_bytes_max, gatherings) in [(2_000_000, 1), (700_000, 2)] {
+        let mut config = compacting_config();
+        config.queued_bytes_max = queued_bytes_max;
+        let mut host = with_shared_writes(config, &EAGER, 10_000);
+        assert_eq!(gatherings_of_next_check(&mut host), gatherings);
+    }
+}
+
 #[test]
 fn the_batches_of_a_topic_that_gets_the_policy_later_are_gathered_too() {
     let mut host = with_shared_writes(compacting_config(), &[], 0);
@@ -264,6 +292,17 @@ fn the_broker_warns_each_ten_minutes_for_as_long_as_compaction_is_that_far_behin
             }
         };
         assert_eq!(warnings_of_backlog(steady), 0);
+    }
+}
+
+#[test]
+fn compaction_that_catches_up_at_each_of_its_rare_checks_is_not_behind() {
+    let mut config = compacting_config();
+    config.retention_check_interval_ms = HOUR_MS;
+    let mut host = with_shared_writes(config, &EAGER, 0);
+    for offset in WRITES..WRITES + 3 {
+        write_shared(&mut host, offset..offset + 1, 0);
+        assert_eq!(warnings_of_backlog(|| host.advance(HOUR_MS)), 0);
     }
 }
 
@@ -367,7 +406,8 @@ fn a_batch_that_the_cleaner_cannot_decode_is_tried_once_a_day() {
     let mut config = config();
     config.compacts_topics = true;
     let mut host = Host::open(config, import.finish().unwrap().into_iter().collect()).unwrap();
-    host.advance(HOUR_MS);
+    let events = events(|| host.advance(HOUR_MS));
+    assert!(events.iter().any(|it| it.contains("failed_offset=0 ")), "{events:?}");
     for (hours, is_tried) in [(22, false), (2, true)] {
         host.requests.clear();
         host.advance(hours * HOUR_MS);

@@ -279,3 +279,33 @@ impl Logs {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::topic::{TopicId, TopicIdPartition};
+
+    #[test]
+    fn a_load_spares_an_obsolete_write_that_has_a_row() {
+        let batch = StoredBatch {
+            base_offset: 0,
+            offset_count: 1,
+            max_timestamp: 0,
+            write_time: 0,
+            write: 7,
+            position: 100,
+            size: 70,
+        };
+        let mut objects = Objects::default();
+        objects.add_batch(&(
+            TopicIdPartition { topic_id: TopicId::from_u128(1), partition: 0 },
+            batch,
+        ));
+        objects.add_obsolete_records(6);
+        objects.add_obsolete_records(7);
+        objects.add_obsolete_part(7, 8);
+        objects.spare_live_writes();
+        assert_eq!(objects.obsolete_writes(), [6]);
+        assert!(objects.obsolete_numbers(Kind::Index).eq([7]));
+    }
+}
