@@ -19,11 +19,15 @@ from suite import HERE, ROOT, Mutant, Suite, load_suites
 
 
 def list_mutants(suite: Suite, *options: str) -> list[Mutant]:
-    files = [f"--file={it}" for it in suite.mutate]
+    files = [f"--file={it}" for it in [*suite.mutate, *suite.functions]]
     command = ["cargo", "mutants", "--list", "--json", *files, *options]
     listing = subprocess.check_output(command, cwd=suite.crate, env=suite.environment)
     mutants = []
+    suites = load_suites().values()
     for entry in json.loads(listing or "[]"):
+        is_taken_over = any(it.takes_over(entry) for it in suites)
+        if (is_taken_over or entry["file"] in suite.functions) and not suite.takes_over(entry):
+            continue
         file, name, start = entry["file"], entry["name"], entry["span"]["start"]
         change = re.sub(r":\d+:\d+:", ":", name, count=1)
         # A mutant of a constant has no function.

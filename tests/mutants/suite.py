@@ -42,6 +42,7 @@ class Suite:
     mutate: list[str]
     programs: list[str]
     modules: dict[str, str]
+    functions: dict[str, str] = field(default_factory=dict)
     skip: list[str] = field(default_factory=list)
     features: list[str] = field(default_factory=list)
     dependencies: list[str] = field(default_factory=list)
@@ -58,7 +59,13 @@ class Suite:
 
     @property
     def cargo_options(self) -> list[str]:
-        return ["--lib", "--features=" + ",".join(["serde", *self.features]), "--config=profile.dev.opt-level=1"]
+        return [
+            "--lib",
+            "--features=" + ",".join(["serde", *self.features]),
+            "--config=profile.dev.opt-level=1",
+            # With fewer units than modules the compiler merges some, and an edit changes which.
+            "--config=profile.dev.package.kafka-coordination.codegen-units=4096",
+        ]
 
     @property
     def environment(self) -> dict[str, str]:
@@ -78,6 +85,12 @@ class Suite:
             "RUSTFLAGS": "--cap-lints=allow -Zlocation-detail=file -Zub-checks=no",
             "RUST_BACKTRACE": "0",
         }
+
+    def takes_over(self, entry: dict[str, Any]) -> bool:
+        """Whether `functions` has this mutant of cargo-mutants."""
+        if entry["file"] not in self.functions or entry["function"] is None:
+            return False
+        return bool(re.fullmatch(self.functions[entry["file"]], entry["function"]["function_name"].split("::")[-1]))
 
     def load(self, name: str) -> dict[str, str]:
         path = self.directory / f"{name}.json"
@@ -127,11 +140,7 @@ class Suite:
 
 def load_suites() -> dict[str, Suite]:
     tables = tomllib.loads((HERE / "suites.toml").read_text())
-    suites = {}
-    for name, table in tables.items():
-        inherited = tables[table.pop("like")] if "like" in table else {}
-        suites[name] = Suite(name, **(inherited | table))
-    return suites
+    return {name: Suite(name, **table) for name, table in tables.items()}
 
 
 def manifest(dev_dependencies: list[str]) -> str:

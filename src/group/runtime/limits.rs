@@ -215,7 +215,8 @@ pub struct GroupStats {
     /// their capacity when groups are deleted, and new groups reuse it. Such spare capacity counts
     /// here, but not towards the [limit](crate::group::GroupConfig::with_bytes_max).
     ///
-    /// It leaves out the buffer for topic hashes, and requests that wait for a share coordinator.
+    /// It leaves out the buffer for topic hashes, responses that the host has not polled, and
+    /// requests that wait for a share coordinator.
     pub bytes: u64,
     /// The memory of uncommitted writes, including their undo entries.
     pub pending_bytes: u64,
