@@ -100,3 +100,24 @@ fn the_memory_of_share_groups_is_estimated_and_limited() {
         checked_estimate(case, into_coordinator(host));
     }
 }
+
+#[test]
+fn the_first_subscriber_of_a_group_needs_room_for_its_stored_partitions() {
+    const MAX_BYTES: usize = 300_000;
+    let mut host = host_with(GroupConfig::default().with_bytes_max(MAX_BYTES), &["a"], 2_000);
+    let offsets: Vec<_> = (0..2_000).map(|partition| (partition, 0)).collect();
+    let groups = ["1", "2", "3", "4", "5", "6"];
+    for id in groups {
+        host.run(|shard, env| shard.alter_share_offsets(RequestId(0), id, &[("a", &offsets)], env));
+        host.complete_calls();
+    }
+    let joins = groups.map(|id| {
+        let join = ShareHeartbeat { topics: Some(&["a"]), ..heartbeat(id, "m", 0) };
+        host.heartbeat(&join).is_ok()
+    });
+    assert_eq!((joins[0], joins[5]), (true, false));
+    // Other members need no such room.
+    host.heartbeat(&ShareHeartbeat { topics: Some(&["a"]), ..heartbeat("1", "n", 0) }).unwrap();
+    let bytes = host.shard.stats().bytes;
+    assert!(bytes <= MAX_BYTES as u64, "{bytes} bytes after {joins:?}");
+}

@@ -177,6 +177,14 @@ pub(in crate::group) struct Share {
     pub(in crate::group) checked: Option<(i32, Monotonic)>,
 }
 
+impl Share {
+    /// The memory that the group reserves when it gets its first subscription.
+    pub(super) fn unreserved_bytes(&self) -> usize {
+        let unsubscribed = self.state.as_ref().filter(|_| self.topics.iter().next().is_none());
+        unsubscribed.map_or(0, |state| state.assigned_bytes.saturating_sub(self.partition_bytes))
+    }
+}
+
 impl HeapSize for Share {
     fn heap_size(&self) -> usize {
         let state_bytes = self.state.as_ref().map_or(0, |state| state.bytes);
