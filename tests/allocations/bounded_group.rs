@@ -1,5 +1,6 @@
 //! Compares the memory estimate of streams and share groups with their heap, and with its limit.
 
+use crate::heap::freed_bytes;
 use kafka_coordination::group::{GroupConfig, GroupCoordinator};
 
 /// The spare capacity of tables and queues, which counts in the estimate but not towards the limit.
@@ -17,12 +18,8 @@ pub(crate) enum Step {
 
 /// Compares the estimate with the heap that dropping the coordinator frees, and returns it.
 pub(crate) fn checked_estimate(case: &str, groups: GroupCoordinator) -> u64 {
-    /// The allocator's overhead per allocation, in bytes.
-    const ALLOCATOR_OVERHEAD: u64 = 16;
     let estimate = groups.stats().bytes;
-    let freed = allocation_counter::measure(|| drop(groups));
-    let heap = freed.bytes_current.unsigned_abs()
-        + ALLOCATOR_OVERHEAD * freed.count_current.unsigned_abs();
+    let heap = freed_bytes(groups);
     assert!((heap..5 * heap).contains(&estimate), "{case}: {estimate} bytes for {heap}");
     estimate
 }

@@ -11,6 +11,8 @@ mod consumer_group;
 #[cfg(feature = "wire")]
 mod fetch;
 mod group;
+#[path = "../support/heap.rs"]
+mod heap;
 #[path = "../support/replica.rs"]
 #[allow(
     dead_code,

@@ -128,11 +128,12 @@ fn the_memory_of_topologies_is_estimated_and_limited() {
     check("id", [1, 2, 2], |it| it.id = it.id.repeat(10_000));
     for size in [[1, 8, 8], [1, 1, 200]] {
         check("inputs", size, |it| {
-            it.source_topics.extend((0..100).map(|n| format!("{}-{n}", it.id)))
+            it.source_topics.extend((0..100).map(|n| format!("{}-{n}", it.id)));
         });
     }
     check("configs", [4, 1, 1], |it| {
         for topic in &mut it.state_changelog_topics {
+            topic.name.push_str(&"x".repeat(200));
             topic.configs.push(("key".into(), "x".repeat(10_000)));
         }
     });

@@ -21,6 +21,8 @@ mod deviations;
 #[path = "../support/events.rs"]
 mod events;
 mod hash;
+#[path = "../support/heap.rs"]
+mod heap;
 #[path = "../support/late_writes.rs"]
 mod late_writes;
 mod limits;

@@ -77,4 +77,5 @@ fn the_host_of_a_shard_is_not_asked_for_a_call_that_the_shard_makes() {
         let logged = events(|| host.run(|it, env| it.share_heartbeat(REQUEST, &JOIN, env)));
         assert!(logged.iter().all(|it| !it.contains("GroupCoordinator::committed")), "{logged:?}");
     }
+    assert!(host.responses.len() < 10, "the last heartbeat waits for a commit");
 }

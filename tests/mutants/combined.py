@@ -106,9 +106,9 @@ class Combined:
         """Returns the test program with all mutants that are switched."""
         return self._compile("test", "--no-run")
 
-    def build_alone(self, mutant: Mutant) -> str | None:
-        """Returns the program with only this mutant, if it compiles. Optimising would cost more than it saves."""
+    def build_alone(self, mutant: Mutant | None) -> str | None:
+        """Returns the program with at most this mutant, if it compiles. Optimising would cost more than it saves."""
         for file, source in self._sources.items():
-            text = source.mutated(mutant).encode() if file == mutant.file else source.text
+            text = source.mutated(mutant).encode() if mutant and file == mutant.file else source.text
             (self._suite.crate / file).write_bytes(text)
         return self._cargo("test", "--no-run", "--config=profile.dev.package.kafka-coordination.opt-level=0")[0]

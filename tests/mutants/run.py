@@ -63,24 +63,24 @@ def test_mutants(suite: Suite, combined: Combined, pending: list[Mutant], outcom
     program = combined.build()
     runner = Runner(suite, program)
 
-    def test(mutant: Mutant, program: str | None, number: int) -> str:
+    def test(mutant: Mutant, program: str | None, number: int) -> None:
         if program is None:
-            return "unviable"
-        if runner.catches(program, number):
-            return "caught"
-        print("MISSED   " if runner.is_reached(number) else "UNREACHED", mutant.name, flush=True)
-        return "survived"
-
-    # Those that need a build of their own are slow, and come last.
-    for mutant in sorted(pending, key=lambda it: combined.forms[it.key] == "alone"):
-        match combined.forms[mutant.key]:
-            case "switched":
-                outcomes[mutant.key] = test(mutant, program, combined.numbers[mutant])
-            case "alone":
-                outcomes[mutant.key] = test(mutant, combined.build_alone(mutant), NO_MUTANT)
-            case _:
-                outcomes[mutant.key] = "unviable"
+            outcomes[mutant.key] = "unviable"
+        elif runner.catches(program, number):
+            outcomes[mutant.key] = "caught"
+        else:
+            outcomes[mutant.key] = "survived"
+            print("MISSED   " if runner.is_reached(number) else "UNREACHED", mutant.name, flush=True)
         suite.save("outcomes", outcomes)
+
+    alone = [it for it in pending if combined.forms[it.key] == "alone"]
+    for mutant in (it for it in pending if it not in alone):
+        test(mutant, program if combined.forms[mutant.key] == "switched" else None, combined.numbers[mutant])
+    # Such a test would catch all that follow.
+    if alone and runner.catches(combined.build_alone(None), NO_MUTANT):
+        sys.exit(f"{suite.name}: a test fails without a mutant, if it is not optimised")
+    for mutant in alone:
+        test(mutant, combined.build_alone(mutant), NO_MUTANT)
 
 
 def find_unlisted(mutants: list[Mutant], outcomes: dict[str, str], listed: Counter[str]) -> list[Mutant]:

@@ -28,8 +28,10 @@ fn fill(host: &mut Host) {
 
 #[test]
 fn a_produce_waits_for_room_whatever_its_acks() {
+    let mut exactly_full = config();
+    exactly_full.queued_bytes_max = batch(&["filler"]).len();
     for acks in [-1, 0, 1] {
-        let mut host = with_small_queue(config());
+        let mut host = Host::with_orders(exactly_full.clone());
         fill(&mut host);
         let client = host.connect();
         let sent = ["a", "b", "c"].map(|it| host.send(client, PRODUCE, order(it).with_acks(acks)));

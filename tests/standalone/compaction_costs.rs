@@ -298,11 +298,11 @@ fn the_broker_warns_each_ten_minutes_for_as_long_as_compaction_is_that_far_behin
 #[test]
 fn compaction_that_catches_up_at_each_of_its_rare_checks_is_not_behind() {
     let mut config = compacting_config();
-    config.retention_check_interval_ms = HOUR_MS;
+    config.retention_check_interval_ms = 10 * MINUTE_MS;
     let mut host = with_shared_writes(config, &EAGER, 0);
     for offset in WRITES..WRITES + 3 {
         write_shared(&mut host, offset..offset + 1, 0);
-        assert_eq!(warnings_of_backlog(|| host.advance(HOUR_MS)), 0);
+        assert_eq!(warnings_of_backlog(|| host.advance(10 * MINUTE_MS)), 0);
     }
 }
 

@@ -4,6 +4,7 @@ use crate::client::{FETCH, PRODUCE, batch, batches, error, fetch, metadata, prod
 use crate::events::events;
 use crate::host::{Host, Store, config, execute, frame};
 use crate::topic_client::{CREATE_TOPICS, create_topics};
+use kafka_coordination::group::streams::StreamsConfig;
 use kafka_coordination::producer::{Compression, ProducerConfig};
 use kafka_coordination::wire::kafka_protocol::messages::DescribeClusterRequest;
 use kafka_coordination::wire::standalone::{
@@ -68,6 +69,17 @@ fn an_invalid_config_is_named() {
         assert!(matches!(error, BrokerError::Config { name, .. } if name == *field), "{error}");
         assert_eq!(Broker::new(config, SeededRandom::new(0)).unwrap_err(), error);
     }
+}
+
+#[test]
+fn a_config_with_streams_groups_gets_a_warning() {
+    let config =
+        changed(|it| it.groups = it.groups.clone().with_streams_groups(StreamsConfig::default()));
+    let logged = events(|| drop(Host::new(config)));
+    assert!(
+        logged.iter().any(|it| it.starts_with("WARN the broker serves no streams")),
+        "{logged:?}"
+    );
 }
 
 #[test]

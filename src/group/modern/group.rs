@@ -173,7 +173,8 @@ pub(in crate::group) struct ModernGroup<K: GroupType> {
     pub(in crate::group) metadata: GroupMetadata,
     /// The type-specific state: of a consumer group or of a streams group.
     pub(in crate::group) typed: K,
-    /// When the last member left, or when the group was loaded empty. Not persisted.
+    /// When the last member left, or when the group was loaded empty. Not persisted, and read
+    /// only while the group is empty.
     pub(in crate::group) empty_since: Option<Timestamp>,
     assignment_epoch: i32,
     assignment_time: Timestamp,

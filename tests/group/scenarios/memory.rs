@@ -2,26 +2,18 @@
 
 use super::host::{GROUP, Host, REQUEST, SESSION_TIMEOUT_MS, commit, join_heartbeat};
 use super::requests::{as_strs, names, offset};
+use crate::heap::freed_bytes;
 use bytes::Bytes;
 use kafka_coordination::group::offsets::OffsetToCommit;
 use kafka_coordination::group::streams::{StreamsConfig, StreamsSettings};
 use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig, GroupSettings};
-
-/// The allocator's overhead per allocation, in bytes.
-const ALLOCATION_OVERHEAD: u64 = 16;
 
 /// Returns the estimate, and the heap bytes that the coordinator frees when it is dropped.
 fn measure(populate: impl FnOnce(&mut Host)) -> (u64, u64) {
     let mut host = Host::new(GroupConfig::default());
     populate(&mut host);
     let estimate = host.coordinator.stats().bytes;
-    let coordinator = host.coordinator;
-    let freed = allocation_counter::measure(|| drop(coordinator));
-    (
-        estimate,
-        freed.bytes_current.unsigned_abs()
-            + ALLOCATION_OVERHEAD * freed.count_current.unsigned_abs(),
-    )
+    (estimate, freed_bytes(host.coordinator))
 }
 
 fn assert_estimate(what: &str, populate: impl Fn(&mut Host, usize)) {
