@@ -2,9 +2,9 @@
 //! `__transaction_state`. All traffic between them and their clients is a [`Message`].
 
 use crate::replica::{NOW, Replica, validated};
-use kafka_coordination::broker::{
-    Admission, Admitted, GroupShard, LogError, Shard, TransactionShard,
-};
+#[cfg(feature = "wire")]
+use kafka_coordination::broker::Shard;
+use kafka_coordination::broker::{Admission, Admitted, GroupShard, LogError, TransactionShard};
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
     OffsetToFetch, OffsetsAnswer,

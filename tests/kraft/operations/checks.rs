@@ -24,9 +24,16 @@ impl Host<'_> {
             ReplicaEffect::Persist(persist) => {
                 let before = self.disk.election.as_ref().map_or(0, ElectionState::epoch);
                 assert!(persist.election.epoch() >= before, "the epoch went back");
-                let file = persist.election.to_file(persist.version);
-                let stored = ElectionState::from_file(file.as_bytes()).map(|it| it.leader_id());
-                assert_eq!(stored, Ok(persist.election.leader_id()), "a restart misreads {file}");
+                #[cfg(feature = "std")]
+                {
+                    let file = persist.election.to_file(persist.version);
+                    let stored = ElectionState::from_file(file.as_bytes()).map(|it| it.leader_id());
+                    assert_eq!(
+                        stored,
+                        Ok(persist.election.leader_id()),
+                        "a restart misreads {file}"
+                    );
+                }
                 self.disk.election = Some(persist.election);
             }
             ReplicaEffect::Send { correlation, to, request } => {
