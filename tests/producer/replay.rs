@@ -1,5 +1,6 @@
 //! The replay of a log without snapshots, and the recommended config.
 
+#[cfg(feature = "std")]
 use crate::events::events;
 use crate::log::{
     AppendOutcome, Log, data_batch, marker, snapshot_entries, transactional, with_timestamp,
@@ -84,6 +85,7 @@ fn a_batch_may_begin_below_the_map_end_offset_only_where_the_state_has_seen_noth
     }
 }
 
+#[cfg(feature = "std")]
 #[test]
 fn a_snapshot_entry_with_a_negative_id_makes_no_producer() {
     let mut log = Log::new(ProducerConfig::recommended());
