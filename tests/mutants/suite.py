@@ -59,13 +59,7 @@ class Suite:
 
     @property
     def cargo_options(self) -> list[str]:
-        return [
-            "--lib",
-            "--features=" + ",".join(["serde", *self.features]),
-            "--config=profile.dev.opt-level=1",
-            # With fewer units than modules the compiler merges some, and an edit changes which.
-            "--config=profile.dev.package.kafka-coordination.codegen-units=4096",
-        ]
+        return ["--lib", "--features=" + ",".join(["serde", *self.features]), "--config=profile.dev.opt-level=1"]
 
     @property
     def environment(self) -> dict[str, str]:
