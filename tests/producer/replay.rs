@@ -1,15 +1,13 @@
 //! The replay of a log without snapshots, and the recommended config.
 
-#[cfg(feature = "std")]
-use crate::events::events;
 use crate::log::{
     AppendOutcome, Log, data_batch, marker, snapshot_entries, transactional, with_timestamp,
 };
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
-    Content, ExpiryTime, FirstSequence, MAX_SEQUENCE, MarkerKind, MissingSnapshots, Origin,
-    ProducerAppendError, ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict,
-    RebuildStep, ReloadFrom, SnapshotEntry, increment,
+    Content, ExpiryTime, FirstSequence, MAX_SEQUENCE, MarkerKind, MissingSnapshots,
+    ProducerAppendError, ProducerBatch, ProducerConfig, ProducerStates, RebuildStep, ReloadFrom,
+    increment,
 };
 
 const DAY_MS: i64 = 86_400_000;
@@ -88,6 +86,9 @@ fn a_batch_may_begin_below_the_map_end_offset_only_where_the_state_has_seen_noth
 #[cfg(feature = "std")]
 #[test]
 fn a_snapshot_entry_with_a_negative_id_makes_no_producer() {
+    use crate::events::events;
+    use kafka_coordination::producer::{Origin, ProducerVerdict, SnapshotEntry};
+
     let mut log = Log::new(ProducerConfig::recommended());
     log.states.replay(&transactional(data_batch(1, 0, 0, 0, 0)), NOW).unwrap();
     let valid = snapshot_entries(&log.states)[0];
