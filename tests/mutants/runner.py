@@ -14,6 +14,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from combined import NUMBERS
 from suite import Suite
 
 REMEMBERED_FAILURES = 40
@@ -24,7 +25,7 @@ BATCH_SECONDS = 0.03
 BASELINE_CPU_SECONDS = 120
 MEMORY_KIB = 2 << 20
 # The value of MUTANT that is no mutant's number.
-NO_MUTANT = 1 << 16
+NO_MUTANT = NUMBERS
 
 
 @dataclass(frozen=True)

@@ -1,6 +1,7 @@
 //! What follows when the log rejects a write, or does not commit it in time.
 
-use super::host::{GROUP, Host, REQUEST, SESSION_TIMEOUT_MS, commit, join_heartbeat, subscription};
+use super::classic_client::join_request;
+use super::host::{GROUP, Host, REQUEST, commit, join_heartbeat, subscription};
 use super::requests::{error_code, names};
 use crate::streams_host;
 use kafka_coordination::ErrorCode;
@@ -61,18 +62,8 @@ fn a_sync_completed_during_a_rolled_back_removal_cancels_the_sync_timeout() {
     let member = host.group().members.into_iter().find(|it| it.is_classic).unwrap();
     let (member_id, instance_id) = (&*member.member_id, Some("i"));
     host.join_consumer("other", member_id, &["a"]);
-    let join = JoinGroup {
-        version: 9,
-        group_id: "other",
-        member_id: "",
-        instance_id,
-        client_id: "c",
-        client_host: "h",
-        session_timeout_ms: SESSION_TIMEOUT_MS,
-        rebalance_timeout_ms: 60_000,
-        protocol_type: "consumer",
-        protocols: &[GroupProtocol { name: "sticky", metadata: &subscription(&["a"], &[]) }],
-    };
+    let protocols = [GroupProtocol { name: "sticky", metadata: &subscription(&["a"], &[]) }];
+    let join = JoinGroup { group_id: "other", ..join_request("i", &protocols) };
     host.call(|it, env| it.join(REQUEST, &join, env));
     host.advances_high_watermark = false;
     host.call(commit("simple", [0]));
