@@ -234,14 +234,7 @@ impl DirtyIds {
             let topic_in = |image: &ClusterImage| {
                 image.topics.get(&id).map(|topic| ChangedTopic { id, name: topic.name.clone() })
             };
-            match (topic_in(before), topic_in(after)) {
-                (Some(before), Some(after)) if before == after => changes.changed.push(after),
-                // An id that was reused for a topic with another name is in both lists.
-                (before, after) => {
-                    changes.deleted.extend(before);
-                    changes.created.extend(after);
-                }
-            }
+            changes.push_topic(topic_in(before), topic_in(after));
         }
         changes.racks.extend(
             self.brokers.into_iter().filter(|&broker| before.rack(broker) != after.rack(broker)),

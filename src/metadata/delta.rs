@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use thiserror::Error;
 
+use crate::sort::sorted_distinct;
 use crate::topic::{TopicId, TopicName};
 
 /// Changes that lead from one image to a later one, in the order of the metadata log.
@@ -99,6 +100,56 @@ pub struct ImageChanges {
 }
 
 impl ImageChanges {
+    /// Lists the changes of a host's own [`MetadataImage`](super::MetadataImage). O(n log n).
+    ///
+    /// `topics` has each topic that was created, changed or deleted: its name, its id before the
+    /// change, and its id after it. `None` means that no topic has that name. `racks` has each
+    /// broker whose rack has changed.
+    ///
+    /// ```
+    /// use kafka_coordination::TopicId;
+    /// use kafka_coordination::metadata::ImageChanges;
+    ///
+    /// let [one, two, three, four, five] = [1, 2, 3, 4, 5].map(TopicId::from_u128);
+    /// let topics = [
+    ///     ("created", None, Some(one)),
+    ///     ("has-more-partitions", Some(two), Some(two)),
+    ///     ("deleted", Some(three), None),
+    ///     ("created-again", Some(four), Some(five)),
+    /// ];
+    /// let changes = ImageChanges::new(topics, &[]);
+    /// assert!(changes.created().iter().map(|topic| topic.id).eq([one, five]));
+    /// assert!(changes.changed().iter().map(|topic| topic.id).eq([two]));
+    /// assert!(changes.deleted().iter().map(|topic| topic.id).eq([three, four]));
+    /// ```
+    pub fn new<'a>(
+        topics: impl IntoIterator<Item = (&'a str, Option<TopicId>, Option<TopicId>)>,
+        racks: &[i32],
+    ) -> Self {
+        let mut changes = Self::default();
+        for (name, before, after) in topics {
+            let topic = |id| ChangedTopic { id, name: name.into() };
+            changes.push_topic(before.map(topic), after.map(topic));
+        }
+        Self {
+            created: sorted_distinct(changes.created.into_iter()),
+            changed: sorted_distinct(changes.changed.into_iter()),
+            deleted: sorted_distinct(changes.deleted.into_iter()),
+            racks: sorted_distinct(racks.iter().copied()),
+        }
+    }
+
+    /// Adds a topic as it was before a change, and as it is after it.
+    pub(super) fn push_topic(&mut self, before: Option<ChangedTopic>, after: Option<ChangedTopic>) {
+        if before == after {
+            self.changed.extend(after);
+        } else {
+            // A topic with another id or another name is another topic.
+            self.deleted.extend(before);
+            self.created.extend(after);
+        }
+    }
+
     /// Topics that exist now and did not before.
     pub fn created(&self) -> &[ChangedTopic] {
         &self.created

@@ -6,11 +6,16 @@ use core::fmt;
 
 /// The cluster's metadata as of one offset of the metadata log.
 ///
-/// Hosts with their own metadata implement this trait. The image must not change while a call
-/// borrows it. [`ClusterImage`](super::ClusterImage) is the crate's implementation.
+/// Hosts with their own metadata implement this trait, and list its changes with
+/// [`ImageChanges::new`](super::ImageChanges::new). The image must not change while a call borrows
+/// it. [`ClusterImage`](super::ClusterImage) is the crate's implementation.
 pub trait MetadataImage {
     /// The offset of the last record in the metadata log that the image contains. 0 for an empty
     /// image.
+    ///
+    /// A group coordinator that is loaded compares this offset with a stored one, to find out whether
+    /// regular expressions may match new topics. So a host without a metadata log returns a counter
+    /// that rises with each new topic, also across restarts.
     fn offset(&self) -> i64;
 
     /// The topic with this id, if it exists.
