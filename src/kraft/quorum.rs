@@ -27,6 +27,9 @@ pub struct QuorumState {
     pub(super) state: EpochState,
     /// The number of transitions so far.
     pub(super) generation: u64,
+    /// Whether the replica may start elections as an observer, since its removal is not known to
+    /// be committed. Only a `Replica` knows that, so this is `false` for any other owner.
+    pub(super) has_uncommitted_removal: bool,
 }
 
 /// The result of a state transition of the quorum state, such as to `Follower`.
@@ -157,7 +160,7 @@ impl QuorumState {
         }
 
         let state = initial_state(&config, &stored, last_fetched_epoch, log, random, now);
-        let quorum = Self { config, state, generation: 0 };
+        let quorum = Self { config, state, generation: 0, has_uncommitted_removal: false };
         let persist = Persist { election: quorum.state.election(), version: log.kraft_version };
         Ok(Started { quorum, persist })
     }
@@ -189,6 +192,11 @@ impl QuorumState {
         !self.config.local_key().is_some_and(|key| log.voters.is_voter(&key))
     }
 
+    /// Whether the replica starts an election when it has no leader.
+    pub(super) fn may_start_election(&self, log: LogVoters<'_>) -> bool {
+        self.has_uncommitted_removal || !self.is_observer(log)
+    }
+
     /// Whether the replica is the only voter.
     pub fn is_only_voter(&self, log: LogVoters<'_>) -> bool {
         self.config.local_key().is_some_and(|key| log.voters.is_only_voter(&key))
@@ -218,7 +226,7 @@ impl QuorumState {
     }
 
     fn local_voter(&self, log: LogVoters<'_>) -> Result<ReplicaKey, TransitionError> {
-        let local = self.config.local_key().filter(|key| log.voters.is_voter(key));
+        let local = self.config.local_key().filter(|_| self.may_start_election(log));
         local.ok_or(TransitionError::NotVoter)
     }
 
@@ -247,7 +255,7 @@ impl QuorumState {
             return Err(TransitionError::Epoch { current, new: epoch });
         }
         let kept_timeout_ms = match &self.state {
-            _ if self.is_observer(log) => Some(i64::MAX),
+            _ if !self.may_start_election(log) => Some(i64::MAX),
             EpochState::Candidate(state) => Some(state.remaining_election_ms(now)),
             EpochState::Unattached(state) => Some(state.remaining_election_ms(now)),
             EpochState::Prospective(state) if !state.tally().is_rejected() => {
@@ -289,7 +297,7 @@ impl QuorumState {
         }
         let timeout_ms = match &self.state {
             _ if self.state.leader_id().is_some() => return Err(self.wrong_state_error()),
-            _ if self.is_observer(log) => i64::MAX,
+            _ if !self.may_start_election(log) => i64::MAX,
             EpochState::Unattached(state) => state.remaining_election_ms(now),
             EpochState::Prospective(state) => state.remaining_election_ms(now),
             EpochState::Candidate(state) => state.remaining_election_ms(now),
@@ -463,7 +471,7 @@ impl QuorumState {
             granting_voters: tally.voters(VoterAnswer::Granted).map(|key| key.id).collect(),
             fetch_timeout_ms: self.config.fetch_timeout_ms,
         };
-        let leader = Leader::new(election, now).map_err(|_| TransitionError::NotVoter)?;
+        let leader = Leader::elected(election, now);
         Ok(self.transition_to(EpochState::Leader(leader), Some(log)))
     }
 

@@ -11,6 +11,7 @@ use crate::quorum::{endpoints, key_value, optional_directory, voters};
 use crate::runner::{Outcome, VectorSuite};
 use crate::value::optional_integer;
 use host::Host;
+use kafka_coordination::kraft::inside::EpochState;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex, OffsetAndEpoch};
 use kafka_coordination::kraft::message::Node;
 use kafka_coordination::kraft::voters::{KRaftVersion, ListenerName, SupportedVersions, VoterSet};
@@ -162,6 +163,9 @@ fn run_step(
         host.advance(step.integer("ms")?);
         return Ok(());
     }
+    if acts_on_uncommitted_removal(host, expected("state", step, expect_fixed)) {
+        pins::report_divergence("uncommitted removal");
+    }
     let appended = match step.string("op")? {
         "append" => Some(host.append(step.integer("count")?)),
         _ => None,
@@ -202,6 +206,26 @@ fn run_step(
         expect_fixed.check_all_read()?;
     }
     Ok(())
+}
+
+/// Whether the replica does not know its removal to be committed, and so acts as a voter where Kafka
+/// acts as an observer: it becomes unattached with an election timeout, or its fetch timeout has
+/// expired. `next_state` is Kafka's state after the step, if the step changes it.
+fn acts_on_uncommitted_removal(host: &Host, next_state: Option<&Value>) -> bool {
+    let replica = &host.replica;
+    let Some(local) = replica.config().quorum.local_key() else { return false };
+    let voter_sets: Vec<_> = replica.control_log().voter_sets().collect();
+    let is_removal_uncommitted = voter_sets
+        .windows(2)
+        .any(|pair| pair[0].1.is_voter(&local) && pair[1].0 >= replica.log().committed_offset());
+    let has_fetch_timed_out = matches!(
+        replica.inspect().state(),
+        EpochState::Follower(follower) if follower.remaining_fetch_ms(host.now()) == 0
+    );
+    replica.config().can_become_voter
+        && replica.is_observer()
+        && is_removal_uncommitted
+        && (has_fetch_timed_out || next_state.is_some_and(|state| state["name"] == "Unattached"))
 }
 
 /// Checks `deadline`, the milliseconds until the replica's next deadline after the step's timers
@@ -295,4 +319,27 @@ impl ExpectedState {
         check_eq("log", self.log.get_or_insert_with(|| actual.clone()), &actual)?;
         check_eq("end of the host's log", &replica.log().end_offset(), &host.end_offset())
     }
+}
+
+/// No vector in the repository ends the leadership of a replica whose removal is uncommitted. So
+/// this cuts one short, and adds the step in which Kafka becomes unattached without a timeout.
+#[test]
+fn a_vector_diverges_where_a_replica_acts_on_its_uncommitted_removal() {
+    let vectors = include_str!("../golden/kraft_vote_rpc/handmade.jsonl");
+    let line = vectors.lines().find(|line| line.contains("remove voter: the leader itself"));
+    let mut scenario: Value = serde_json::from_str(line.unwrap()).unwrap();
+    let steps = scenario["ops"].as_array_mut().unwrap();
+    steps.truncate(steps.iter().position(|step| step["state"]["is_observer"] == true).unwrap() + 1);
+    let vote = json!({
+        "replica_epoch": 6, "replica_id": 2,
+        "last_offset_epoch": 5, "last_offset": 13, "pre_vote": false,
+    });
+    steps.push(json!({
+        "op": "request", "request": steps.iter().filter(|step| step["op"] == "request").count(),
+        "api": "VOTE", "api_version": 2, "listener": "LISTENER",
+        "data": {"voter_id": 1, "topics": [{"partitions": [vote]}]},
+        "state": {"name": "Unattached"},
+    }));
+    assert!(replay(&Fields::of(&scenario).unwrap()).is_ok());
+    assert!(pins::has_diverged());
 }

@@ -7,6 +7,7 @@
 //! | a host that leaves out a call, or makes a wrong one; a peer that responds with any error | `mistakes`, `wrong_calls`, `peer_errors` |
 //! | the calls that spare a host its own code; the example host through crashes | `recovery`, `requests`, `example_host` |
 //! | one leader | `leadership`, `appends`, `fetches`, `administration`, `replica_changes`, `resignation` |
+//! | several replicas, one of which is being removed | `removed_voters` |
 //! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `rejected_changes`, `new_leaders`, `upgrade`, `leader_state` |
 //! | persistent state and formats | `quorum_state`, `voters`, `control_log`, `log_index`, `records`, `format` |
 //! | invariants under random input | `voter_invariants`, `leader_invariants`, `change_invariants`, `upgrade_invariants`, `any_input` |
@@ -67,6 +68,7 @@ mod quorum_state;
 mod records;
 mod recovery;
 mod rejected_changes;
+mod removed_voters;
 mod removing_voters;
 mod replica_changes;
 mod requests;

@@ -122,8 +122,8 @@ fn a_replica_that_voted_for_itself_and_was_removed_follows_the_leader() {
     }
 }
 
-/// openraft 2091: the former leader starts no election, and rejects a candidate whose log lacks the
-/// removal.
+/// openraft 2091: the former leader rejects a candidate whose log lacks the removal, so it has to
+/// start an election itself.
 #[test]
 fn a_leader_that_crashed_after_writing_its_removal_is_no_voter() {
     let election = ElectionState::with_elected_leader(5, 1, None, []).expect("valid id");
@@ -135,7 +135,7 @@ fn a_leader_that_crashed_after_writing_its_removal_is_no_voter() {
     host.advance(1_000);
     assert_eq!(host.role_and_epoch(), (Unattached, 6));
     host.advance(100_000);
-    assert_eq!(host.role_and_epoch(), (Unattached, 6));
+    assert_eq!(host.role_and_epoch(), (Prospective, 6));
     assert!(host.replica.is_observer());
     // Replica 2 lacks the `VotersRecord`, which is therefore not committed.
     assert!(!host.grants_vote(2, 7, (50, 5), false));

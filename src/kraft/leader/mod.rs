@@ -197,13 +197,19 @@ impl Leader {
     /// - [`LeaderError::NoDirectoryId`]: the replica has no directory id.
     /// - [`LeaderError::NotAVoter`]: it is not in the voter set.
     pub fn new(election: Election, now: Monotonic) -> Result<Self, LeaderError> {
-        let Election { local, epoch, epoch_start_offset, voters, .. } = election;
+        let Election { local, voters, .. } = &election;
         if local.key.directory_id.is_none() {
             return Err(LeaderError::NoDirectoryId { id: local.key.id });
         }
         if !voters.is_voter(&local.key) {
             return Err(LeaderError::NotAVoter { key: local.key });
         }
+        Ok(Self::elected(election, now))
+    }
+
+    /// As [`new`](Self::new), also for a replica whose removal is not committed yet.
+    pub(in crate::kraft) fn elected(election: Election, now: Monotonic) -> Self {
+        let Election { local, epoch, epoch_start_offset, voters, .. } = election;
         let upgrade = if election.kraft_version.is_reconfiguration_supported() {
             Upgrade::NotNeeded
         } else {
@@ -213,7 +219,7 @@ impl Leader {
         };
         let fetch_timeout_ms = i64::from(election.fetch_timeout_ms);
         let check_quorum_ms = fetch_timeout_ms.saturating_mul(3) / 2;
-        Ok(Self {
+        Self {
             epoch,
             granting_voters: election.granting_voters,
             upgrade,
@@ -232,7 +238,7 @@ impl Leader {
             },
             is_resign_requested: false,
             local,
-        })
+        }
     }
 
     /// The leader's own voter set entry, as it is configured. It advertises these endpoints to
@@ -459,7 +465,7 @@ impl Leader {
     /// half fetch timeouts. 0 if it must resign now, [`i64::MAX`] if there is only one voter.
     pub fn check_quorum_remaining_ms(&self, now: Monotonic) -> i64 {
         // A leader that has removed itself stays too. Until the last voter has fetched the removal
-        // it needs this replica's vote, and its log is too short to get that: no replica would lead.
+        // it needs this replica's vote, and its log is too short to get that: no other would lead.
         if self.replicas.voters.len() == 1 {
             return i64::MAX;
         }

@@ -308,6 +308,24 @@ impl ControlLog {
         self.voters().is_empty() && !is_static
     }
 
+    /// Whether the latest voters lack the replica's id, but the replica is a voter in the last set
+    /// below `committed_offset` or in a later one. O(1) if the latest voters are committed.
+    pub(in crate::kraft) fn has_uncommitted_removal(
+        &self,
+        replica: &ReplicaKey,
+        committed_offset: i64,
+    ) -> bool {
+        // Votes are counted by id, so a replica must not pass for its successor with another
+        // directory id. That successor was added only after the removal was committed.
+        if self.voters_offset() < Some(committed_offset) || self.voters().get(replica.id).is_some()
+        {
+            return false;
+        }
+        let committed = self.voters.value_at_or_before(committed_offset.saturating_sub(1));
+        let later = self.voter_sets().filter(|(offset, _)| *offset >= committed_offset);
+        later.map(|(_, voters)| voters).chain(committed).any(|voters| voters.is_voter(replica))
+    }
+
     /// Whether unread records were deleted from the log, and must be loaded from the snapshot.
     const fn needs_snapshot(&self, log_start_offset: i64, snapshot: OffsetAndEpoch) -> bool {
         self.next_offset < log_start_offset && self.next_offset < snapshot.offset
@@ -363,13 +381,21 @@ impl ControlLog {
         local: &VoterNode,
         granting_voters: impl IntoIterator<Item = i32>,
     ) -> Result<Vec<ControlRecord>, EpochStartError> {
-        let voters = self.voters();
-        if !voters.is_voter(&local.key) {
+        if !self.voters().is_voter(&local.key) {
             return Err(EpochStartError::NotVoter { key: local.key });
         }
+        self.epoch_start_records(local, granting_voters)
+    }
+
+    /// As [`epoch_start`](Self::epoch_start), also for a leader whose removal is not committed yet.
+    pub(in crate::kraft) fn epoch_start_records(
+        &self,
+        local: &VoterNode,
+        granting_voters: impl IntoIterator<Item = i32>,
+    ) -> Result<Vec<ControlRecord>, EpochStartError> {
         let mut records = Vec::from([ControlRecord::LeaderChange(LeaderChange {
             leader_id: local.key.id,
-            voters: voters.ids().collect(),
+            voters: self.voters().ids().collect(),
             granting_voters: granting_voters.into_iter().collect(),
         })]);
         let kraft_version = self.kraft_version();

@@ -102,6 +102,20 @@ impl Replica {
         matches!(self.quorum.state(), EpochState::Follower(state) if state.remaining_fetch_ms(now) == 0)
     }
 
+    /// Lets a removed voter start elections until it knows that its removal is committed.
+    ///
+    /// `Deviation:` in Kafka a voter starts no election once its log has its removal. If that log is
+    /// the longest, and the other voters need its vote, no leader is ever elected. This is the rule
+    /// of Ongaro's thesis, section 4.2.2. The replica needs a majority of the latest voters, so its
+    /// own vote does not count, and as leader it resigns at its first commit.
+    pub(super) fn track_own_removal(&mut self) {
+        // Any other replica does not flush the records that it fetches.
+        let local = self.config.quorum.local_key().filter(|_| self.config.can_become_voter);
+        self.quorum.has_uncommitted_removal = local.is_some_and(|local| {
+            self.control_log.has_uncommitted_removal(&local, self.log.committed_offset())
+        });
+    }
+
     /// Runs the steps that follow every transition. The election state is persisted first.
     pub(super) fn on_transition(&mut self, entered: Entered, context: &Context<'_>) {
         if let Some(persist) = entered.persist {

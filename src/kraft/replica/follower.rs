@@ -212,7 +212,7 @@ impl Replica {
         }
     }
 
-    /// Polls a follower that is a voter. Returns the milliseconds until the next poll.
+    /// Polls a follower that may start an election. Returns the milliseconds until the next poll.
     pub(super) fn poll_voter(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let now = context.now;
         let EpochState::Follower(follower) = self.quorum.state() else { return Ok(i64::MAX) };
@@ -225,7 +225,9 @@ impl Replica {
             }
             return self.become_prospective(context).map(|()| 0);
         }
-        let wait_ms = if follower.update_voter_due(now) {
+        let wait_ms = if self.is_observer() {
+            self.poll_observer(context)
+        } else if follower.update_voter_due(now) {
             self.update_voter(context)
         } else {
             self.fetch_from_best_node(context)

@@ -264,7 +264,7 @@ impl Replica {
         let EpochState::Leader(leader) = self.quorum.state() else { return Ok(()) };
         let epoch = leader.epoch();
         let granting = leader.granting_voters().iter().copied();
-        let records = self.control_log.epoch_start(leader.local(), granting)?;
+        let records = self.control_log.epoch_start_records(leader.local(), granting)?;
         self.on_transition(entered, context);
 
         self.log.start_epoch(epoch);

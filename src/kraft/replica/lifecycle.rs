@@ -270,9 +270,9 @@ impl Replica {
     /// Polls the current role. Returns the milliseconds until the next poll.
     fn poll_state(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let now = context.now;
-        let is_observer = self.is_observer();
+        let only_observes = !self.quorum.may_start_election(self.latest_voters());
         match self.quorum.state() {
-            EpochState::Unattached(_) if is_observer => Ok(self.fetch_from_bootstrap(context)),
+            EpochState::Unattached(_) if only_observes => Ok(self.fetch_from_bootstrap(context)),
             EpochState::Unattached(_) if self.shutdown.is_some() => Ok(i64::MAX),
             EpochState::Unattached(state) => match state.remaining_election_ms(now) {
                 0 if self.pending_log_change.is_some() => Ok(i64::MAX),
@@ -290,7 +290,7 @@ impl Replica {
                 remaining => Ok(self.request_votes(context).min(remaining)),
             },
             EpochState::Leader(_) => self.poll_leader(context),
-            EpochState::Follower(_) if is_observer => Ok(self.poll_observer(context)),
+            EpochState::Follower(_) if only_observes => Ok(self.poll_observer(context)),
             EpochState::Follower(_) => self.poll_voter(context),
             EpochState::Resigned(_) => self.poll_resigned(context),
         }

@@ -255,16 +255,19 @@ impl Replica {
     /// Whether the replica is an observer: it is not among the latest voters of its log, committed
     /// or not.
     ///
-    /// An observer does not start an election. So in three cases replicas make no more progress,
-    /// although all of them are running. No committed record is lost, and an operator can recover
-    /// the quorum:
+    /// An observer starts no election, unless it is a removed voter that does not know its removal
+    /// to be committed. If it is elected then, it commits the removal and resigns.
     ///
-    /// - **No replica leads.** A leader wrote its own removal, and crashed before enough of the
-    ///   other voters had replicated that record. Those voters need the removed replica's vote,
-    ///   which it does not grant to a candidate with a shorter log. Stop one of the remaining
-    ///   voters, replace its log and snapshots by the removed replica's, keep its quorum-state
-    ///   file, and start it. To avoid this case, stop a leader with
-    ///   [`shut_down`](Self::shut_down) before removing it.
+    /// With Apache Kafka's controllers in the quorum, replicas make no more progress in three cases,
+    /// although a majority is running. No committed record is lost, and an operator can recover the
+    /// quorum:
+    ///
+    /// - **No replica leads, and a removed Apache Kafka controller has the longest log.** The leader
+    ///   failed before enough of the other voters had replicated the removal. They need the removed
+    ///   controller's vote, which it does not grant to a shorter log, and it starts no election.
+    ///   Start the failed leader again, if it is another node. Otherwise stop one of the remaining
+    ///   voters, replace its log and snapshots by the removed controller's, keep its quorum-state
+    ///   file, and start it.
     /// - **An Apache Kafka controller rejects pre-votes, because it still follows a leader that has
     ///   failed permanently.** That leader had added the controller to the voters, but the
     ///   controller has not fetched the change. No replica can be elected without the controller's

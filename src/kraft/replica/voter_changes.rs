@@ -114,10 +114,8 @@ impl Replica {
     /// Handles a `RemoveRaftVoter`. Responds at once if it is rejected, else when the voter is
     /// removed.
     ///
-    /// A leader that crashes while it removes itself can leave the quorum without a leader until an
-    /// operator steps in: see [`is_observer`](Self::is_observer). So let a leader
-    /// [`resign`](Self::resign) or [`shut_down`](Self::shut_down), and send the removal to its
-    /// successor.
+    /// The quorum may need the removed voter to elect a leader, so keep that node running until the
+    /// removal has succeeded. A leader may remove itself, and then resigns.
     pub fn handle_remove_voter(
         &mut self,
         id: RequestId,
