@@ -82,6 +82,7 @@
 //! | `ReplicaEffect::Reply` | of the leader reads from a wrong offset, or has deleted records too early. The follower logs it |
 //! | `ReplicaEffect::Persist` | starts with records, but without the election state |
 //! | `ReplicaConfig::listener` | names a listener that a voter lacks, such as one in lower case |
+//! | `ReplicaConfig::can_become_voter` | has turned this off on a voter, or has let such a node be added to the voters |
 //!
 //! Slow I/O looks like a missing [report of an effect](ReplicaEffect). So that warning has the field
 //! `waits_for`, and is logged only until the first report of its kind. A [`voter_changes::Leader`] or a

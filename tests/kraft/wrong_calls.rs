@@ -356,6 +356,24 @@ fn a_voter_without_an_endpoint_for_the_listener_is_named() {
     assert_eq!(run("controller", &[2, 3]), ["ReplicaConfig::listener"], "it may become a voter");
 }
 
+#[test]
+fn a_voter_that_is_configured_never_to_become_one_is_named() {
+    let run = |can_become_voter, voters: &[i32]| {
+        let mut config = config();
+        config.can_become_voter = can_become_voter;
+        let mut host = Host::start(config, storage(voters, &[(9, 5)], led_by(2)));
+        mistakes(|| {
+            for _ in 0..9 {
+                host.now = host.now.saturating_add(900);
+                host.fetch(2, empty_fetch_response(None));
+            }
+        })
+    };
+    assert_eq!(run(true, &[1, 2, 3]), NONE);
+    assert_eq!(run(false, &[2, 3]), NONE);
+    assert_eq!(run(false, &[1, 2, 3]), ["ReplicaConfig::can_become_voter"]);
+}
+
 /// A host whose timer has run in time gets five seconds for the next call too.
 #[test]
 fn a_late_timer_is_named_only_after_five_seconds() {

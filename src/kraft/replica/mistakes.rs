@@ -25,6 +25,8 @@ pub(super) enum Call {
     ReadForReply,
     /// The config has a listener at which the voters have an address.
     ConfigureListener,
+    /// The config of a voter has `can_become_voter`.
+    ConfigureVoter,
 }
 
 impl HostCall for Call {
@@ -73,6 +75,9 @@ impl Replica {
         }
         if self.report_check.has_unusable_response {
             return Some(Call::ReadForReply);
+        }
+        if !self.config.can_become_voter && !self.is_observer() {
+            return Some(Call::ConfigureVoter);
         }
         let local_id = self.config.quorum.local_id;
         let mut peers = self.control_log.voters().iter().filter(|it| Some(it.key.id) != local_id);
@@ -125,6 +130,13 @@ impl Call {
                     host_must = "ReplicaConfig::listener",
                     "a voter has no endpoint for this replica's listener, and so gets no request \
                      for a vote. The listener names of stored voters are in upper case"
+                );
+            }
+            Self::ConfigureVoter => {
+                return warn!(
+                    host_must = "ReplicaConfig::can_become_voter",
+                    "the replica is a voter although its config rules that out, so committed \
+                     records can be lost if it keeps no durable log. Remove it from the voters"
                 );
             }
             Self::Flushed => "Replica::flushed",

@@ -58,6 +58,10 @@ pub enum Asked<'a> {
     /// Respond with [`describe_quorum_response`](super::describe_quorum_response).
     DescribeQuorum(&'a DescribeQuorumRequest),
     /// Respond with [`api_versions_response`](super::api_versions_response).
+    ///
+    /// A leader can add any node that lists `Vote` to the voters. So a node without
+    /// [`can_become_voter`](crate::kraft::ReplicaConfig::can_become_voter) leaves `Vote` out of its
+    /// APIs, as a broker does.
     ApiVersions,
 }
 
