@@ -1,0 +1,37 @@
+//! The host of `examples/stored_groups`, with its file on a disk that fails.
+//!
+//! `STORAGE_SEEDS` is the number of simulated runs, and `STORAGE_SEED` replays one.
+
+#![cfg(feature = "wire")]
+#![allow(
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::std_instead_of_alloc,
+    clippy::std_instead_of_core,
+    clippy::unwrap_used,
+    reason = "a test program, which fails by panicking"
+)]
+
+#[path = "../kraft/choices.rs"]
+mod choices;
+#[path = "../support/events.rs"]
+mod events;
+#[path = "../support/seed.rs"]
+mod seed;
+
+#[path = "../../examples/stored_groups/file.rs"]
+mod file;
+#[path = "../../examples/stored_groups/host.rs"]
+mod host;
+#[path = "../../examples/stored_groups/requests.rs"]
+mod requests;
+#[path = "../../examples/stored_groups/store.rs"]
+mod store;
+#[path = "../../examples/stored_groups/topics.rs"]
+mod topics;
+
+mod broker;
+mod consumer;
+mod disk;
+mod parts;
+mod simulation;

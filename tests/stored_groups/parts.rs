@@ -1,0 +1,91 @@
+//! The file, the topics and the regular expressions, each alone and with bad input.
+
+use crate::disk::{Coverage, SimulatedDisk};
+use crate::file::{FileStore, SystemDisk};
+use crate::requests::compile;
+use crate::store::{self, Changes, Rows, Store};
+use crate::topics::{Change, Topics};
+use kafka_coordination::{ErrorCode, TopicId};
+use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
+
+fn put(store: &mut impl Store, key: &[u8], value: &[u8]) {
+    assert!(store.write(&Changes::from([(key.into(), Some(value.into()))])).is_ok());
+}
+
+fn new_store() -> (SimulatedDisk, FileStore<SimulatedDisk>) {
+    let disk = SimulatedDisk::new(0, &Coverage::default());
+    (disk.clone(), FileStore::new(disk, 1000))
+}
+
+#[test]
+fn a_file_with_any_byte_changed_or_missing_is_refused_and_left_as_it_is() {
+    let (disk, mut store) = new_store();
+    put(&mut store, b"first", b"1");
+    put(&mut store, b"last", b"2");
+    let whole = disk.0.borrow_mut().contents().unwrap().clone();
+    for position in 0..whole.len() {
+        let mut changed = whole.clone();
+        changed[position] ^= 0x10;
+        for damaged in [changed, whole[..position].to_vec()] {
+            disk.0.borrow_mut().contents().unwrap().clone_from(&damaged);
+            assert_eq!(store.load().unwrap_err().kind(), ErrorKind::InvalidData, "{position}");
+            assert_eq!(disk.0.borrow_mut().contents().unwrap(), &damaged);
+        }
+    }
+}
+
+#[test]
+fn rows_of_another_layout_are_refused() {
+    for row in [&[][..], &[0xff; 8], &[0xff; 19], &[0x7f; 20]] {
+        assert!(store::records(&Rows::from([(b"key".into(), row.into())])).is_err());
+        let (_, mut store) = new_store();
+        put(&mut store, b"orders", row);
+        assert!(Topics::load(store).is_err());
+    }
+}
+
+#[test]
+fn a_real_file_stays_small_has_one_user_and_is_read_again() {
+    let directory =
+        Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("groups-{}", std::process::id()));
+    let open = || SystemDisk::open(&directory, "groups").map(|disk| FileStore::new(disk, 100));
+    let mut store = open().unwrap();
+    for value in 0..30 {
+        put(&mut store, b"key", &[value]);
+        assert!(fs::metadata(directory.join("groups")).unwrap().len() <= 200);
+    }
+    assert_eq!(open().err().unwrap().to_string(), "another process uses it");
+    drop(store);
+    assert_eq!(open().unwrap().load().unwrap(), Rows::from([(b"key".into(), vec![29])]));
+    fs::remove_dir_all(directory).unwrap();
+}
+
+#[test]
+fn an_invalid_change_of_topics_is_refused() {
+    let mut topics = Topics::load(new_store().1).unwrap();
+    let create = |partitions| Change::Create { id: TopicId::from_u128(7), partitions };
+    topics.change("orders", create(2)).unwrap().unwrap();
+    for (name, change, error) in [
+        ("orders", create(2), ErrorCode::TopicAlreadyExists),
+        ("", create(2), ErrorCode::InvalidTopicException),
+        ("new", create(2), ErrorCode::InvalidRequest),
+        ("new", create(0), ErrorCode::InvalidPartitions),
+        ("new", create(i32::MAX), ErrorCode::InvalidPartitions),
+        ("orders", Change::Grow { partitions: 2 }, ErrorCode::InvalidPartitions),
+        ("new", Change::Delete, ErrorCode::UnknownTopicOrPartition),
+    ] {
+        assert_eq!(topics.change(name, change).unwrap(), Err(error));
+    }
+}
+
+#[test]
+fn a_regular_expression_matches_whole_names_or_is_refused() {
+    let regex = compile(r"a|ev-\d+").unwrap();
+    let matches = ["a", "ev-12", "ab", "prev-1", "ev-1x"].map(|it| regex.is_match(it.as_bytes()));
+    assert_eq!(matches, [true, true, false, false, false]);
+    for invalid in ["a)|(b", "(", "((a{100}){100}){100}"] {
+        assert!(compile(invalid).is_none(), "{invalid}");
+    }
+}
