@@ -12,7 +12,7 @@ use kafka_coordination::fetch::{
     FetcherSession, PartitionRead, PartitionRequest, ResponseHead,
 };
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, ImageError};
-use kafka_coordination::{Clock, ManualClock, SeededRandom, TopicId};
+use kafka_coordination::{Clock, ErrorCode, ManualClock, SeededRandom, TopicId};
 use std::collections::BTreeMap;
 
 const ORDERS: TopicId = TopicId::from_u128(7);
@@ -94,6 +94,12 @@ impl Broker {
         let context = self.cache.begin(request, &self.image, now);
         let (mut reads, mut high_watermarks) = (Vec::new(), Vec::new());
         for requested in self.cache.visit(&context) {
+            // The id selects the log. The name may be that of a deleted topic.
+            if requested.topic_id != ORDERS {
+                reads.push(PartitionRead::failed(requested.slot, ErrorCode::UnknownTopicId));
+                high_watermarks.push((requested.partition, -1));
+                continue;
+            }
             let end = self.log_end_offsets.get(&requested.partition).copied().unwrap_or_default();
             let records = u32::try_from(end - requested.params.fetch_offset).unwrap_or_default();
             let read = PartitionRead::new(requested.slot, end, 0);

@@ -34,6 +34,7 @@ use kafka_protocol::messages::{
 };
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::hash::{BuildHasher, RandomState};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -184,7 +185,9 @@ impl Broker {
             }
             // [
             let known_id = self.names.iter().find(|(_, name)| **name == topic).map(|(&id, _)| id);
-            let id = known_id.unwrap_or_else(|| TopicId::from_u128(self.names.len() as u128 + 1));
+            // With a counter, the id of a topic from before a restart would select another topic.
+            let random = || u128::from(RandomState::new().hash_one(&topic));
+            let id = known_id.unwrap_or_else(|| TopicId::from_u128(random() << 64 | random()));
             self.names.insert(id, topic);
             // ]
             let partitions = (0..PARTITIONS).map(|partition| {
@@ -226,18 +229,28 @@ fn fetch(shared: &SharedBroker, request: &FetchRequest, version: i16) -> FetchRe
     // ]
     loop {
         // [
-        let Broker { sessions, logs, .. } = &mut *broker;
+        let Broker { sessions, logs, names, .. } = &mut *broker;
         let (mut reads, mut fetched, mut size) = (Vec::new(), Vec::new(), 0);
         for requested in sessions.visit(&context) {
             let data = PartitionData::default().with_partition_index(requested.partition);
             let topic = requested.topic.cloned().unwrap_or_else(|| name(""));
-            let Some(log) = logs.get(&(topic.clone(), requested.partition)) else {
-                let error = ErrorCode::UnknownTopicOrPartition;
-                reads.push(PartitionRead::failed(requested.slot, error));
-                fetched.push((requested.topic_id, topic, data.with_error_code(error.code())));
-                continue;
+            // A session keeps the name of a deleted topic, so the id must exist too.
+            let log = if version >= 13 && !names.contains_key(&requested.topic_id) {
+                Err(ErrorCode::UnknownTopicId)
+            } else {
+                let log = logs.get(&(topic.clone(), requested.partition));
+                log.ok_or(ErrorCode::UnknownTopicOrPartition)
             };
-            let records = log.batches.range(requested.params.fetch_offset + 1..).next();
+            let log = match log {
+                Ok(log) => log,
+                Err(error) => {
+                    reads.push(PartitionRead::failed(requested.slot, error));
+                    fetched.push((requested.topic_id, topic, data.with_error_code(error.code())));
+                    continue;
+                }
+            };
+            let records =
+                log.batches.range(requested.params.fetch_offset.saturating_add(1)..).next();
             let records = records.map(|(_, batch)| batch.clone()).unwrap_or_default();
             size += records.len();
             let read = PartitionRead::new(requested.slot, log.end, 0);
@@ -344,4 +357,34 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 fn name(topic: &str) -> TopicName {
     TopicName::from(topic)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+    use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+
+    fn create(broker: &mut Broker, topic: &'static str) -> Option<TopicId> {
+        let topic = kafka_protocol::messages::TopicName(topic.into());
+        let topics = vec![MetadataRequestTopic::default().with_name(Some(topic))];
+        let response = broker.metadata(&MetadataRequest::default().with_topics(Some(topics)));
+        response.topics.first().map(|it| it.topic_id.into())
+    }
+
+    #[test]
+    fn the_id_of_a_topic_from_before_a_restart_is_unknown() {
+        let former_id = create(&mut Broker::default(), "orders");
+        let mut broker = Broker::default();
+        let id = create(&mut broker, "payments");
+        let topics = former_id.into_iter().chain(id).map(|id| {
+            let partitions = vec![FetchPartition::default()];
+            FetchTopic::default().with_topic_id(id.into()).with_partitions(partitions)
+        });
+        let request = FetchRequest::default().with_topics(topics.collect());
+        let response = fetch(&(Mutex::new(broker), Condvar::new()), &request, 13);
+        let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+        let errors: Vec<_> = partitions.map(|it| it.error_code).collect();
+        assert_eq!(errors, [ErrorCode::UnknownTopicId.code(), 0]);
+    }
 }

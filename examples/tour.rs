@@ -34,6 +34,10 @@ fn fetch(image: &mut ClusterImage) -> Result<Rows> {
     let mut serve = |request: &FetchRequest<'_>, image: &ClusterImage| {
         let context = cache.begin(request, image, NOW);
         let read_log = |it: FetchPartition<'_>| match it.topic {
+            // A session keeps the name of a deleted topic, so the log must have the requested id.
+            Some(_) if it.topic_id != ORDERS => {
+                PartitionRead::failed(it.slot, ErrorCode::InconsistentTopicId)
+            }
             // The log has one record of 100 bytes.
             Some(_) if it.params.fetch_offset == 0 => {
                 PartitionRead::new(it.slot, 1, 0).with_records(100)

@@ -51,6 +51,7 @@ use kafka_coordination::{
     ErrorCode, ManualClock, Monotonic, ParseTopicIdError, SeededRandom, Timestamp, TopicId,
     TopicIdPartition, TopicName, TopicPartition, UnknownErrorName,
 };
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -277,15 +278,20 @@ fn the_readme_shows_the_output_of_the_tour() {
     assert_eq!(tour::story().unwrap(), shown);
 }
 
-/// The tests of each module run the file, so they run the code that a reader copies.
+/// Tests run these files, so they run the code that a reader copies.
 #[test]
 fn the_guides_show_the_code_that_the_tests_run() {
-    let read = |path| fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap();
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let blocks = |module: &str| -> Vec<String> {
+        let page = fs::read_to_string(root.join(format!("docs/modules/{module}.md"))).unwrap();
+        let blocks = page.split("```rust").skip(1).filter_map(|it| it.split_once('\n'));
+        blocks.filter_map(|(_, it)| it.split("```").next()).map(String::from).collect()
+    };
     for module in ["producer", "fetch", "topology"] {
-        let page = read(format!("docs/modules/{module}.md"));
-        let blocks = page.split("```rust\n").skip(1).filter_map(|it| it.split("```").next());
-        let code = read(format!("tests/{module}/guide/host.rs"));
-        assert_eq!(blocks.collect::<Vec<_>>(), [code], "{module}");
+        let files = rust_files(&root.join(format!("tests/{module}/guide"))).into_iter();
+        let hosts = files.filter(|(path, _)| path.to_string_lossy().ends_with("host.rs"));
+        let hosts: BTreeSet<String> = hosts.map(|(_, code)| code).collect();
+        assert_eq!(BTreeSet::from_iter(blocks(module)), hosts, "{module}");
     }
 }
 

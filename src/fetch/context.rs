@@ -204,8 +204,12 @@ pub struct FetchPartition<'a> {
     pub slot: Slot,
     /// The topic id; zero if the request uses topic names.
     pub topic_id: TopicId,
-    /// The topic name. `None` if the metadata does not know the id: the partition then fails with
+    /// The topic name. `None` if the metadata has not known the id yet: the partition then fails with
     /// `UNKNOWN_TOPIC_ID` (100).
+    ///
+    /// A session keeps the name after the topic is deleted, when a new topic may take it. So if the
+    /// log of that name has another id than a `topic_id` that is not zero, the partition fails with
+    /// `INCONSISTENT_TOPIC_ID` (103).
     pub topic: Option<&'a TopicName>,
     /// The partition's index.
     pub partition: i32,

@@ -24,7 +24,7 @@
 //!     CacheConfig, FetchCache, FetchMetadata, FetchParams, FetchRequest, PartitionRead,
 //!     PartitionRequest, RequestTopic,
 //! };
-//! use kafka_coordination::{Monotonic, SeededRandom, TopicId, TopicName};
+//! use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, TopicId, TopicName};
 //!
 //! let (orders, now) = (TopicId::from_u128(7), Monotonic::from_millis(0));
 //! let metadata = |id: TopicId| (id == orders).then(|| TopicName::from("orders"));
@@ -34,6 +34,11 @@
 //!     let context = cache.begin(request, &metadata, now);
 //!     let mut reads = Vec::new();
 //!     for partition in cache.visit(&context) {
+//!         // The id selects the log. The name may be that of a deleted topic.
+//!         if partition.topic_id != orders {
+//!             reads.push(PartitionRead::failed(partition.slot, ErrorCode::UnknownTopicId));
+//!             continue;
+//!         }
 //!         // The log returns all records from the fetch offset on. Each has 100 bytes.
 //!         let records = high_watermark - partition.params.fetch_offset;
 //!         let read = PartitionRead::new(partition.slot, high_watermark, 0);
@@ -68,7 +73,8 @@
 //! 2. Pass each request to [`begin`](FetchCache::begin), with its requested and its forgotten
 //!    partitions. A host with transactions also sets [`Profile::read_committed`].
 //! 3. Read the partitions that [`visit`](FetchCache::visit) returns, in place of those in the
-//!    request. Give each read the size of its records: [`PartitionRead::with_records`]. If it
+//!    request. Read no log of [another topic id](FetchPartition::topic).
+//!    Give each read the size of its records: [`PartitionRead::with_records`]. If it
 //!    withholds records, as while they load from slow storage, call [`PartitionRead::with_revisit`].
 //! 4. Call [`finish`](FetchCache::finish). Respond with its error and its session id, and with the
 //!    partitions whose reads are [included](PartitionRead::is_included).
@@ -87,6 +93,7 @@
 //! | --- | --- |
 //! | The forgotten partitions are not passed to `begin`. | Responses have partitions that the client has dropped. Java's consumer rejects such a response, and starts a new session. |
 //! | The host reads the partitions of the request, or leaves out one that `visit` has returned. | The consumer gets no records of the other partitions. |
+//! | A log is found by its name, and its topic id is not compared with that of the partition. | A consumer of a deleted topic gets the records of a new topic with that name, from its old offset on. |
 //! | A response lacks an included partition. | The consumer misses its records, or its new offsets. |
 //! | `with_records` is missing only for some reads, or all fetchers are followers or `read_committed` consumers. | A fetcher with a backlog stalls until the high watermark moves. |
 //! | With change tracking, a change is not marked. | Fetchers do not get the change. |

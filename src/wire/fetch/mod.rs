@@ -50,12 +50,18 @@
 //!     let (mut reads, mut partitions) = (Vec::new(), Vec::new());
 //!     for requested in cache.visit(&context) {
 //!         let data = PartitionData::default().with_partition_index(requested.partition);
-//!         let (read, data) = if requested.topic.is_some() {
+//!         let error = match requested.topic.map(|name| name.as_str()) {
+//!             None => ErrorCode::UnknownTopicId,
+//!             Some("orders") if [TopicId::ZERO, ORDERS].contains(&requested.topic_id) => ErrorCode::None,
+//!             // The session has the name of a topic that was deleted.
+//!             Some("orders") => ErrorCode::InconsistentTopicId,
+//!             Some(_) => ErrorCode::UnknownTopicOrPartition,
+//!         };
+//!         let (read, data) = if error.is_none() {
 //!             let records = Bytes::from_static(b"a record batch");
 //!             let read = PartitionRead::new(requested.slot, 1, 0).with_records(14);
 //!             (read, data.with_high_watermark(1).with_records(Some(records)))
 //!         } else {
-//!             let error = ErrorCode::UnknownTopicId;
 //!             let data = data.with_high_watermark(-1).with_error_code(error.code());
 //!             (PartitionRead::failed(requested.slot, error), data)
 //!         };

@@ -1,47 +1,82 @@
 use kafka_coordination::fetch::*;
+use kafka_coordination::metadata::TopicNames;
 use kafka_coordination::{ErrorCode, Monotonic, Random, TopicId};
 
-/// Your own request, here of a version from 7 to 12, which names its topics.
+/// Your own request. Below version 13 its topic ids are zero. From then on its names are empty.
 struct Request {
     version: i16,
-    session_id: i32,
-    epoch: i32,
-    partitions: Vec<(String, PartitionRequest)>,
-    forgotten: Vec<(String, i32)>,
+    session: FetchMetadata,
+    replica_id: i32,
+    read_committed: bool,
+    min_bytes: usize,
+    max_bytes: usize,
+    /// The time of its arrival, plus `max_wait_ms`.
+    deadline: Monotonic,
+    partitions: Vec<(TopicId, String, PartitionRequest)>,
+    forgotten: Vec<(TopicId, String, i32)>,
 }
 
-/// What your log returns for one partition.
+/// Your own log of one partition.
+trait Log {
+    /// The id that the topic had when this log was created.
+    fn topic_id(&self) -> TopicId;
+    /// With `is_first`, it returns one batch even if that exceeds `max_bytes`.
+    fn read(&self, request: &Request, offset: i64, max_bytes: usize, is_first: bool) -> Read;
+}
+
+type Read = Result<Fetched, ErrorCode>;
+
 struct Fetched {
     high_watermark: i64,
     log_start_offset: i64,
     records: Vec<u8>,
 }
 
-/// A partition of the response, with its index.
-type Partition = (i32, Result<Fetched, ErrorCode>);
+enum Progress {
+    Wait(FetchContext),
+    /// The response has the index of each partition, and its read.
+    Respond(FetchAnswer, Vec<ResponseTopic<(i32, Read)>>),
+}
 
-fn fetch(
+/// Step 2.
+fn begin(
     cache: &mut FetchCache,
     request: &Request,
-    read_log: impl Fn(&str, i32, FetchParams) -> Result<Fetched, ErrorCode>,
+    names: &impl TopicNames,
+    now: Monotonic,
+) -> FetchContext {
+    let listed = request.partitions.iter().map(|(id, name, it)| (*id, &**name, *it));
+    let forgotten = request.forgotten.iter().map(|(id, name, it)| (*id, &**name, *it));
+    let mut head = FetchRequest::new(request.version, request.session);
+    head.fetcher = FetcherKind::of_replica(request.replica_id);
+    head.profile.read_committed = request.read_committed;
+    head.with_lists(listed, forgotten, |it| cache.begin(it, names, now))
+}
+
+/// Steps 3 to 6.
+fn poll<L: Log>(
+    cache: &mut FetchCache,
+    context: FetchContext,
+    request: &Request,
+    find_log: impl Fn(&str, i32) -> Result<L, ErrorCode>,
     random: &mut impl Random,
     now: Monotonic,
-) -> (FetchAnswer, Vec<ResponseTopic<Partition>>) {
-    let metadata = FetchMetadata { session_id: request.session_id, epoch: request.epoch };
-    let listed = request.partitions.iter().map(|(name, it)| (TopicId::ZERO, &**name, *it));
-    let forgotten = request.forgotten.iter().map(|(name, it)| (TopicId::ZERO, &**name, *it));
-    // From version 13 on, pass `(id, "", partition)` above, and a `&HashMap<TopicId, TopicName>` for `&()`.
-    let context = FetchRequest::new(request.version, metadata)
-        .with_lists(listed, forgotten, |request| cache.begin(request, &(), now));
-
-    let (mut reads, mut partitions) = (Vec::new(), Vec::new());
+) -> Progress {
+    let (mut reads, mut partitions, mut size) = (Vec::new(), Vec::new(), 0);
     for it in cache.visit(&context) {
-        let result = match it.topic {
-            Some(topic) => read_log(topic, it.partition, it.params),
-            None => Err(ErrorCode::UnknownTopicId),
-        };
+        let topic = it.topic.ok_or(ErrorCode::UnknownTopicId);
+        let result = topic.and_then(|name| find_log(name, it.partition)).and_then(|log| {
+            // A session keeps the name of a deleted topic, and a new topic may have that name.
+            if it.topic_id != TopicId::ZERO && it.topic_id != log.topic_id() {
+                return Err(ErrorCode::InconsistentTopicId);
+            }
+            let max_bytes = usize::try_from(it.params.max_bytes).unwrap_or(0);
+            let max_bytes = max_bytes.min(request.max_bytes.saturating_sub(size));
+            log.read(request, it.params.fetch_offset, max_bytes, size == 0)
+        });
         reads.push(match &result {
             Ok(Fetched { high_watermark, log_start_offset, records }) => {
+                size += records.len();
                 let read = PartitionRead::new(it.slot, *high_watermark, *log_start_offset);
                 if records.is_empty() && it.params.fetch_offset < *high_watermark {
                     // A byte limit or slow storage has withheld the records.
@@ -55,6 +90,11 @@ fn fetch(
         partitions.push((it.topic_id, it.topic.cloned(), (it.partition, result)));
     }
 
-    let response = cache.finish(context, &mut reads, random, now);
-    (response, response_topics(request.version, &reads, partitions))
+    // A context with an error has no partitions.
+    let may_wait = context.partition_count() > 0 && reads.iter().all(|it| it.error().is_none());
+    if may_wait && size < request.min_bytes.min(request.max_bytes) && now < request.deadline {
+        return Progress::Wait(context);
+    }
+    let answer = cache.finish(context, &mut reads, random, now);
+    Progress::Respond(answer, response_topics(request.version, &reads, partitions))
 }

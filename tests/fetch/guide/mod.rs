@@ -1,18 +1,20 @@
-//! Runs the code of `docs/modules/fetch.md` for a consumer, on slow storage that fails, with
-//! retention, slow loads, restarts and lost responses.
+//! Runs the code of `docs/modules/fetch.md` for a fetcher, on slow storage that fails, with
+//! retention, slow loads, restarts and lost responses. The topic is deleted and created again, and
+//! the broker and the fetcher each learn of that in their own time.
 
 include!("host.rs");
 
 use crate::events::host_mistakes;
 use crate::seed::seeds;
 use core::num::NonZeroU32;
-use kafka_coordination::SeededRandom;
+use kafka_coordination::{SeededRandom, TopicName};
 
-const VERSION: i16 = 12;
 const TOPIC: &str = "orders";
 const PARTITIONS: usize = 3;
 const STEPS: usize = 200;
-const RECORDS_PER_READ: i64 = 4;
+const MAX_WAIT_MS: i64 = 500;
+/// A record is the id of its topic and its offset.
+const RECORD_BYTES: usize = 24;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Storage {
@@ -23,143 +25,293 @@ enum Storage {
     Failing,
 }
 
-/// A record is its offset, as eight bytes.
-#[derive(Clone, Copy, Debug, Default)]
-struct Log {
+#[derive(Clone, Copy, Debug)]
+struct Partition {
+    /// The topic's id, as a number. Each new topic has the next one.
+    generation: u128,
     start: i64,
     end: i64,
     storage: Storage,
 }
 
-impl Log {
-    fn read(&self, offset: i64) -> Result<Fetched, ErrorCode> {
+impl Partition {
+    const fn new(generation: u128) -> Self {
+        Self { generation, start: 0, end: 0, storage: Storage::Ready }
+    }
+}
+
+fn record(generation: u128, offset: i64) -> Vec<u8> {
+    [&generation.to_be_bytes()[..], &offset.to_be_bytes()].concat()
+}
+
+impl Log for Partition {
+    fn topic_id(&self) -> TopicId {
+        TopicId::from_u128(self.generation)
+    }
+
+    fn read(&self, _: &Request, offset: i64, max_bytes: usize, is_first: bool) -> Read {
         let count = match self.storage {
             Storage::Failing => return Err(ErrorCode::KafkaStorageError),
-            _ if offset < self.start => return Err(ErrorCode::OffsetOutOfRange),
+            _ if offset < self.start || offset > self.end => {
+                return Err(ErrorCode::OffsetOutOfRange);
+            }
             Storage::Slow => 0,
-            Storage::Ready => RECORDS_PER_READ,
+            Storage::Ready => (max_bytes / RECORD_BYTES).max(is_first.into()),
         };
-        let records = (offset..self.end.min(offset + count)).flat_map(i64::to_be_bytes).collect();
+        let records = (offset..self.end).take(count).flat_map(|it| record(self.generation, it));
+        let records = records.collect();
         Ok(Fetched { high_watermark: self.end, log_start_offset: self.start, records })
     }
 }
 
-struct Run {
+struct Broker {
     cache: FetchCache,
-    logs: [Log; PARTITIONS],
+    /// `None` while the topic is deleted, or the broker does not know the new one yet.
+    logs: Option<[Partition; PARTITIONS]>,
+    waiting: Option<(Request, FetchContext)>,
+}
+
+struct Fetcher {
+    version: i16,
+    replica_id: i32,
+    read_committed: bool,
+    max_bytes: usize,
     session: FetcherSession,
-    /// The next offset that the consumer expects from each partition.
+    /// The topic that it knows.
+    generation: u128,
+    /// The next offset that it expects from each partition.
     offsets: [i64; PARTITIONS],
     is_paused: [bool; PARTITIONS],
+}
+
+struct Run {
+    broker: Broker,
+    fetcher: Fetcher,
+    /// The newest topic.
+    generation: u128,
+    /// The errors that the fetcher has got.
+    errors: Vec<ErrorCode>,
     random: SeededRandom,
     now: Monotonic,
 }
 
 impl Run {
-    fn below(&mut self, bound: usize) -> usize {
-        self.random.below(NonZeroU32::new(bound as u32).unwrap()) as usize
+    fn new(seed: u64, version: i16) -> Self {
+        let mut random = SeededRandom::new(seed);
+        let fetcher = Fetcher {
+            version,
+            replica_id: [-1, -1, 2][below(&mut random, 3)],
+            read_committed: below(&mut random, 3) == 0,
+            max_bytes: [1, 6 * RECORD_BYTES, 1 << 20][below(&mut random, 3)],
+            session: FetcherSession::new(seed),
+            generation: 1,
+            offsets: [0; PARTITIONS],
+            is_paused: [false; PARTITIONS],
+        };
+        let cache = FetchCache::new(CacheConfig::default());
+        let broker = Broker { cache, logs: Some([Partition::new(1); PARTITIONS]), waiting: None };
+        let now = Monotonic::from_millis(0);
+        Self { broker, fetcher, generation: 1, errors: Vec::new(), random, now }
     }
 
     fn step(&mut self) {
-        let index = self.below(PARTITIONS);
-        match self.below(20) {
-            0..3 => self.logs[index].end += self.below(20) as i64,
-            3 | 4 => self.logs[index].storage = Storage::Ready,
-            5 => self.logs[index].storage = [Storage::Slow, Storage::Failing][self.below(2)],
-            6 => self.logs[index].start = self.logs[index].end,
-            7 => self.is_paused[index] = self.below(3) == 0,
-            8 => {
-                self.cache = FetchCache::new(CacheConfig::default());
-                self.logs = self.logs.map(|log| Log { storage: Storage::Slow, ..log });
-            }
-            choice => self.fetch(choice == 9),
+        let random = &mut self.random;
+        let index = below(random, PARTITIONS);
+        let log = self.broker.logs.as_mut().map(|it| &mut it[index]);
+        match (below(random, 30), log) {
+            (0..4, Some(log)) => log.end += below(random, 20) as i64,
+            (4 | 5, Some(log)) => log.storage = Storage::Ready,
+            (6, Some(log)) => log.storage = [Storage::Slow, Storage::Failing][below(random, 2)],
+            (7, Some(log)) => log.start = log.end,
+            (8, Some(_)) => self.delete_topic(),
+            (0..9, None) => self.create_topic(),
+            (9, _) => self.fetcher.is_paused[index] = below(random, 3) == 0,
+            (10, _) => self.restart(),
+            (11 | 12, _) if self.broker.waiting.is_none() => self.refresh_metadata(),
+            (choice, _) => self.fetch(choice == 13),
         }
     }
 
-    fn fetch(&mut self, is_response_lost: bool) {
-        let mut builder = self.session.wish();
-        for index in (0..PARTITIONS).filter(|it| !self.is_paused[*it]) {
-            let params = FetchParams::new(self.offsets[index], 1 << 20);
-            builder.add(
-                TopicId::ZERO,
-                TOPIC,
-                &PartitionRequest { partition: index as i32, params },
-            );
-        }
-        let plan = builder.build();
-        let FetchMetadata { session_id, epoch } = plan.metadata();
-        let partitions = plan.topics(VERSION).flat_map(|it| it.partitions);
-        let forgotten = plan.forgotten(VERSION).flat_map(|it| it.partitions);
-        let request = Request {
-            version: VERSION,
-            session_id,
-            epoch,
-            partitions: partitions.map(|it| (TOPIC.into(), it)).collect(),
-            forgotten: forgotten.map(|it| (TOPIC.into(), it)).collect(),
-        };
-        let read_log = |_: &str, index: i32, params: FetchParams| {
-            self.logs[index as usize].read(params.fetch_offset)
-        };
-        self.now = self.now.saturating_add(500);
-        let (answer, topics) =
-            fetch(&mut self.cache, &request, read_log, &mut self.random, self.now);
-        if is_response_lost {
-            return self.session.handle_error();
-        }
+    fn delete_topic(&mut self) {
+        self.broker.logs = None;
+        self.generation += 1;
+    }
 
-        let FetchAnswer { error, session_id, .. } = answer;
-        let head = ResponseHead { version: VERSION, error, session_id, throttle_time_ms: 0 };
+    fn create_topic(&mut self) {
+        self.broker.logs.get_or_insert([Partition::new(self.generation); PARTITIONS]);
+    }
+
+    fn refresh_metadata(&mut self) {
+        if self.fetcher.generation != self.generation {
+            self.fetcher.generation = self.generation;
+            self.fetcher.offsets = [0; PARTITIONS];
+        }
+    }
+
+    fn restart(&mut self) {
+        self.broker.cache = FetchCache::new(CacheConfig::default());
+        self.broker.logs.iter_mut().flatten().for_each(|log| log.storage = Storage::Slow);
+        if self.broker.waiting.take().is_some() {
+            self.fetcher.session.handle_error();
+        }
+    }
+
+    /// Sends a request unless one is waiting, and lets the broker poll it.
+    fn fetch(&mut self, is_response_lost: bool) {
+        self.now = self.now.saturating_add(MAX_WAIT_MS / 2);
+        let Broker { cache, logs, waiting } = &mut self.broker;
+        let (request, context) = waiting.take().unwrap_or_else(|| {
+            let request = self.fetcher.request(self.now);
+            let names =
+                |id| logs.filter(|it| it[0].topic_id() == id).map(|_| TopicName::from(TOPIC));
+            let context = begin(cache, &request, &names, self.now);
+            (request, context)
+        });
+        let find_log = |topic: &str, index: i32| {
+            assert_eq!(topic, TOPIC);
+            logs.map(|it| it[index as usize]).ok_or(ErrorCode::UnknownTopicOrPartition)
+        };
+        match poll(cache, context, &request, find_log, &mut self.random, self.now) {
+            Progress::Wait(context) => {
+                assert!(self.now < request.deadline);
+                *waiting = Some((request, context));
+            }
+            Progress::Respond(..) if is_response_lost => self.fetcher.session.handle_error(),
+            Progress::Respond(answer, topics) => self.handle_response(&answer, topics),
+        }
+    }
+
+    fn handle_response(&mut self, answer: &FetchAnswer, topics: Vec<ResponseTopic<(i32, Read)>>) {
+        let &FetchAnswer { error, session_id, .. } = answer;
+        let version = self.fetcher.version;
+        let head = ResponseHead { version, error, session_id, throttle_time_ms: 0 };
         let answered = topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|it| it.0);
-            AnsweredTopic { id: TopicId::ZERO, name: TOPIC, partitions }
+            AnsweredTopic { id: topic.id, name: TOPIC, partitions }
         });
-        if self.session.handle_response(head, answered).is_processable() {
-            for (index, result) in topics.into_iter().flat_map(|it| it.partitions) {
-                self.consume(index as usize, result);
-            }
+        if !self.fetcher.session.handle_response(head, answered).is_processable() {
+            return;
         }
+        let mut size = 0;
+        for (index, result) in topics.into_iter().flat_map(|it| it.partitions) {
+            size += result.as_ref().map_or(0, |it| it.records.len());
+            self.consume(index as usize, result);
+        }
+        assert!(size <= self.fetcher.max_bytes.max(RECORD_BYTES));
     }
 
-    fn consume(&mut self, index: usize, result: Result<Fetched, ErrorCode>) {
+    fn consume(&mut self, index: usize, result: Read) {
+        let log = self.broker.logs.map(|it| it[index]);
+        // A fetcher without topic ids cannot tell a new topic from the deleted one.
+        let uses_ids = self.fetcher.version >= 13;
+        let generation = if uses_ids { self.fetcher.generation } else { self.generation };
+        let is_served = log.is_some_and(|it| it.generation == generation);
+        let offset = &mut self.fetcher.offsets[index];
+        self.errors.extend(result.as_ref().err());
         match result {
             Ok(fetched) => {
-                for record in fetched.records.chunks(8) {
-                    assert_eq!(record, self.offsets[index].to_be_bytes(), "lost or repeated");
-                    self.offsets[index] += 1;
+                for found in fetched.records.chunks(RECORD_BYTES) {
+                    assert_eq!(found, record(generation, *offset), "not the topic's next record");
+                    *offset += 1;
                 }
             }
-            Err(ErrorCode::OffsetOutOfRange) => self.offsets[index] = self.logs[index].start,
+            Err(ErrorCode::OffsetOutOfRange) => {
+                assert!(is_served, "another topic has reset the position");
+                *offset = log.unwrap().start;
+            }
+            Err(ErrorCode::InconsistentTopicId) => assert!(uses_ids && !is_served),
+            Err(ErrorCode::UnknownTopicOrPartition) => assert!(log.is_none()),
+            // The topic may have been created while the request waited.
+            Err(ErrorCode::UnknownTopicId) => assert!(uses_ids),
             Err(code) => assert_eq!(code, ErrorCode::KafkaStorageError),
         }
     }
 
-    /// Fetches without a fault, as often as the longest backlog needs and a new session takes.
+    /// Fetches without a fault, as often as the backlog needs and a new session takes.
     fn drain(&mut self) {
-        self.logs = self.logs.map(|log| Log { storage: Storage::Ready, ..log });
-        self.is_paused = [false; PARTITIONS];
-        let backlog = self.logs.iter().map(|log| log.end - log.start).max().unwrap();
-        (0..backlog / RECORDS_PER_READ + 4).for_each(|_| self.fetch(false));
+        self.create_topic();
+        self.broker.logs.iter_mut().flatten().for_each(|log| log.storage = Storage::Ready);
+        self.fetcher.is_paused = [false; PARTITIONS];
+        while self.broker.waiting.is_some() {
+            self.fetch(false);
+        }
+        self.refresh_metadata();
+        let backlog: i64 = self.broker.logs.iter().flatten().map(|log| log.end - log.start).sum();
+        (0..backlog + 8).for_each(|_| self.fetch(false));
     }
+}
+
+impl Fetcher {
+    fn request(&mut self, now: Monotonic) -> Request {
+        let &mut Self { version, replica_id, read_committed, max_bytes, .. } = self;
+        let id = if version >= 13 { TopicId::from_u128(self.generation) } else { TopicId::ZERO };
+        let name = if version >= 13 { "" } else { TOPIC };
+        let mut builder = self.session.wish();
+        for index in (0..PARTITIONS).filter(|it| !self.is_paused[*it]) {
+            let params = FetchParams::new(self.offsets[index], 4 * RECORD_BYTES as i32);
+            builder.add(id, TOPIC, &PartitionRequest { partition: index as i32, params });
+        }
+        let plan = builder.build();
+        let partitions = plan
+            .topics(version)
+            .flat_map(|topic| topic.partitions.map(move |it| (topic.id, name.into(), it)));
+        let forgotten = plan
+            .forgotten(version)
+            .flat_map(|topic| topic.partitions.map(move |it| (topic.id, name.into(), it)));
+        Request {
+            version,
+            session: plan.metadata(),
+            replica_id,
+            read_committed,
+            min_bytes: 1,
+            max_bytes,
+            deadline: now.saturating_add(MAX_WAIT_MS),
+            partitions: partitions.collect(),
+            forgotten: forgotten.collect(),
+        }
+    }
+}
+
+fn below(random: &mut SeededRandom, bound: usize) -> usize {
+    random.below(NonZeroU32::new(bound as u32).unwrap()) as usize
 }
 
 #[test]
 fn the_guides_host_delivers_each_record_once_and_gets_no_warning() {
-    for seed in seeds(200) {
-        let mut run = Run {
-            cache: FetchCache::new(CacheConfig::default()),
-            logs: [Log::default(); PARTITIONS],
-            session: FetcherSession::new(seed),
-            offsets: [0; PARTITIONS],
-            is_paused: [false; PARTITIONS],
-            random: SeededRandom::new(seed),
-            now: Monotonic::from_millis(0),
-        };
+    for seed in seeds(300) {
+        let mut run = Run::new(seed, [12, 13, 18][(seed % 3) as usize]);
         let ((), warnings) = host_mistakes(|| {
             (0..STEPS).for_each(|_| run.step());
             run.drain();
         });
         assert_eq!(warnings, [""; 0], "seed {seed}");
-        assert_eq!(run.offsets, run.logs.map(|log| log.end), "seed {seed}");
-        assert_eq!(run.session.stats().invalid_responses, 0, "seed {seed}");
+        assert_eq!(run.fetcher.offsets, run.broker.logs.unwrap().map(|it| it.end), "seed {seed}");
+        assert_eq!(run.fetcher.session.stats().invalid_responses, 0, "seed {seed}");
     }
+}
+
+#[test]
+fn the_guides_host_serves_no_record_under_the_id_of_a_deleted_topic() {
+    let mut run = Run::new(0, 13);
+    run.broker.logs.as_mut().unwrap()[0].end = 5;
+    run.drain();
+    run.delete_topic();
+    run.create_topic();
+    run.broker.logs.as_mut().unwrap()[0].end = 8;
+    run.fetch(false);
+    assert_eq!(run.errors, [ErrorCode::InconsistentTopicId; PARTITIONS]);
+    assert_eq!(run.fetcher.offsets, [5, 0, 0]);
+}
+
+#[test]
+fn the_guides_host_serves_a_topic_that_it_learns_of_after_the_fetcher() {
+    let mut run = Run::new(0, 13);
+    run.delete_topic();
+    run.refresh_metadata();
+    run.fetch(false);
+    assert_eq!(run.errors, [ErrorCode::UnknownTopicId; PARTITIONS]);
+    run.create_topic();
+    run.broker.logs.as_mut().unwrap()[0].end = 1;
+    run.fetch(false);
+    assert_eq!(run.fetcher.offsets, [1, 0, 0]);
 }
