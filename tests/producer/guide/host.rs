@@ -12,13 +12,21 @@ trait Log {
 
 /// Builds the state at the start, and again after each truncation.
 fn load(log: &impl Log, now: Timestamp) -> Result<ProducerStates, ErrorCode> {
-    let mut states = ProducerStates::new(ProducerConfig::recommended());
+    // `Any` is safe because `produce` closes the connection for a missing partition.
+    let config = ProducerConfig::recommended().with_first_sequence(FirstSequence::Any);
+    let mut states = ProducerStates::new(config);
     for bytes in log.batches() {
         states.replay(&RecordBatch::read(&bytes)?.producer_batch()?, now)?;
     }
     // Retention may have deleted all batches.
     states.set_map_end_offset(log.end_offset());
     Ok(states)
+}
+
+/// With `acks=all`, a response waits until the high watermark has passed `last_offset`.
+struct Stored {
+    base_offset: i64,
+    last_offset: i64,
 }
 
 /// What to do with a batch that has failed.
@@ -42,16 +50,22 @@ impl From<ProducerAppendError> for Failure {
     }
 }
 
-/// Handles one partition of a Produce request. Returns the base offset for the response.
+/// Handles one partition of a Produce request. `partition` is `None` if it is missing, or loading.
 fn produce(
-    log: &mut impl Log,
-    states: &mut ProducerStates,
+    partition: Option<(&mut impl Log, &mut ProducerStates)>,
     bytes: &[u8],
     now: Timestamp,
-) -> Result<i64, Failure> {
+) -> Result<Stored, Failure> {
     let records = RecordBatch::read(bytes)?;
     records.check_checksum()?;
     records.check_from_client()?;
+    let Some((log, states)) = partition else {
+        // No state could keep the producer's next batch from overtaking this one.
+        if records.header().producer_id >= 0 {
+            return Err(Failure::CloseConnection);
+        }
+        return Err(Failure::Respond(ErrorCode::UnknownTopicOrPartition));
+    };
     let batch = records.producer_batch_at(log.end_offset())?;
 
     states.check_order(&batch, now)?;
@@ -59,9 +73,8 @@ fn produce(
         return Err(states.refuse(&batch, ErrorCode::NotLeaderOrFollower, now).into());
     }
     let mut append = states.append(Origin::Client);
-    if let ProducerVerdict::Duplicate(original) = append.push(&batch)? {
-        // With replicas and `acks=all`, first wait until `original.last_offset` is replicated.
-        return Ok(original.first_offset());
+    if let ProducerVerdict::Duplicate(it) = append.push(&batch)? {
+        return Ok(Stored { base_offset: it.first_offset(), last_offset: it.last_offset });
     }
 
     // A batch begins with its base offset, which the checksum does not cover.
@@ -70,5 +83,20 @@ fn produce(
         return Err(states.refuse(&batch, code, now).into());
     }
     append.commit(now);
-    Ok(batch.base_offset)
+    Ok(Stored { base_offset: batch.base_offset, last_offset: batch.last_offset })
+}
+
+/// Stores a batch of the leader on a follower, which needs the state when it becomes the leader.
+fn replicate(
+    log: &mut impl Log,
+    states: &mut ProducerStates,
+    bytes: &[u8],
+    now: Timestamp,
+) -> Result<(), ErrorCode> {
+    let mut append = states.append(Origin::Replication);
+    // No batch of the leader counts as a duplicate.
+    _ = append.push(&RecordBatch::read(bytes)?.producer_batch()?)?;
+    log.write(bytes)?;
+    append.commit(now);
+    Ok(())
 }

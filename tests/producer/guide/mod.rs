@@ -1,5 +1,5 @@
 //! Runs the code of `docs/modules/producer.md` for simulated clients, on slow storage that fails,
-//! with retention, slow loads and crashes.
+//! with retention, slow loads, crashes, and a follower that takes over.
 
 include!("host.rs");
 
@@ -10,6 +10,8 @@ use crate::seed::seeds;
 use core::num::NonZeroU32;
 use kafka_coordination::producer::{BatchHeader, encode_records};
 use kafka_coordination::{Random, SeededRandom};
+use std::collections::VecDeque;
+use std::mem;
 
 const BROKER: i32 = 1;
 const STEPS: usize = 300;
@@ -68,14 +70,17 @@ impl Log for Disk {
 struct Client {
     id: i64,
     producer: IdempotentProducer,
-    /// The responses that wait for the next flush.
-    responses: Vec<Result<i64, ErrorCode>>,
+    /// The responses that are not sent yet.
+    responses: VecDeque<Result<Stored, ErrorCode>>,
 }
 
 struct Broker {
     disk: Disk,
     /// `None` while the log loads.
     states: Option<ProducerStates>,
+    /// It copies flushed batches, and flushes each at once. Its log ends at the high watermark.
+    follower: Disk,
+    follower_states: ProducerStates,
     clients: Vec<Client>,
     /// The offset in each response without an error, with the producer and its first record.
     acknowledged: Vec<(i64, i64, usize)>,
@@ -95,12 +100,12 @@ impl Broker {
 
     fn step(&mut self) {
         let client = self.below(self.clients.len());
-        match self.below(40) {
+        match self.below(50) {
             0..6 => {
                 let records = 1 + self.below(3);
                 self.clients[client].producer.send(0, records, i64::MAX, false);
             }
-            6..12 => self.flush(),
+            6..12 => self.disk.flushed = self.disk.batches.len(),
             12 | 13 => self.disk.is_failing = self.below(3) == 0,
             14 => self.disk.is_follower = self.below(3) == 0,
             15 => self.disconnect(client),
@@ -117,6 +122,9 @@ impl Broker {
                 let now = self.now();
                 _ = self.states.as_mut().map(|it| it.expire(now));
             }
+            23..28 => self.replicate(),
+            28..32 => self.respond(),
+            32 => self.fail_over(),
             _ => self.serve(client),
         }
         self.ms += 50;
@@ -136,6 +144,25 @@ impl Broker {
         (0..self.clients.len()).for_each(|client| self.disconnect(client));
     }
 
+    fn replicate(&mut self) {
+        let now = self.now();
+        if let Some(bytes) = self.disk.batches[..self.disk.flushed].get(self.follower.flushed) {
+            replicate(&mut self.follower, &mut self.follower_states, bytes, now).unwrap();
+            self.follower.flushed += 1;
+        }
+    }
+
+    /// The follower leads with the state that it has. The former leader truncates its log.
+    fn fail_over(&mut self) {
+        let former = mem::replace(&mut self.disk, mem::take(&mut self.follower));
+        let Disk { mut batches, deleted, .. } = former;
+        batches.truncate(self.disk.flushed);
+        self.follower = Disk { batches, deleted, flushed: self.disk.flushed, ..Disk::default() };
+        let loaded = load(&self.follower, self.now()).unwrap();
+        self.states = Some(mem::replace(&mut self.follower_states, loaded));
+        (0..self.clients.len()).for_each(|client| self.disconnect(client));
+    }
+
     fn disconnect(&mut self, client: usize) {
         self.clients[client].responses.clear();
         self.clients[client].producer.handle_disconnect(BROKER, self.ms);
@@ -146,19 +173,21 @@ impl Broker {
         let Some((_, attempts)) = client.producer.next_request(&[Some(BROKER)], self.ms) else {
             return;
         };
-        let Some(states) = &mut self.states else { return self.disconnect(index) };
+        let partition = self.states.as_mut().map(|states| (&mut self.disk, states));
         let bytes = encode(client.id, &attempts[0], self.record_time);
-        match produce(&mut self.disk, states, &bytes, now) {
-            Ok(offset) => client.responses.push(Ok(offset)),
-            Err(Failure::Respond(code)) => client.responses.push(Err(code)),
+        match produce(partition, &bytes, now) {
+            Ok(stored) => client.responses.push_back(Ok(stored)),
+            Err(Failure::Respond(code)) => client.responses.push_back(Err(code)),
             Err(Failure::CloseConnection) => self.disconnect(index),
         }
     }
 
-    fn flush(&mut self) {
-        self.disk.flushed = self.disk.batches.len();
+    fn respond(&mut self) {
+        let high_watermark = self.follower.end_offset();
+        let is_waiting = |it: &Stored| it.last_offset >= high_watermark;
         for Client { id, producer, responses } in &mut self.clients {
-            for response in responses.drain(..) {
+            let due = responses.iter().take_while(|it| !it.as_ref().is_ok_and(is_waiting)).count();
+            for response in responses.drain(..due).map(|it| it.map(|it| it.base_offset)) {
                 let result = |attempt: &Attempt| {
                     self.acknowledged.extend(response.map(|it| (it, *id, attempt.records.start)));
                     response.err().unwrap_or(ErrorCode::None)
@@ -174,7 +203,9 @@ impl Broker {
         self.disk.is_follower = false;
         self.load();
         for _ in 0..1_000 {
-            self.flush();
+            self.disk.flushed = self.disk.batches.len();
+            (self.follower.flushed..self.disk.flushed).for_each(|_| self.replicate());
+            self.respond();
             if self.clients.iter().all(|it| it.producer.is_flushed()) {
                 return;
             }
@@ -199,11 +230,13 @@ fn the_guides_host_stores_each_record_once_and_gets_no_warning() {
         let clients = (0..).zip(LIBRARIES).map(|(id, library)| Client {
             id,
             producer: IdempotentProducer::new(library, 1),
-            responses: Vec::new(),
+            responses: VecDeque::new(),
         });
         let mut broker = Broker {
             disk: Disk::default(),
             states: None,
+            follower: Disk::default(),
+            follower_states: load(&Disk::default(), TODAY).unwrap(),
             clients: clients.collect(),
             acknowledged: Vec::new(),
             record_time: if seed % 2 == 0 { TODAY } else { YEARS_AGO },
