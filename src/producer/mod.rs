@@ -256,7 +256,7 @@
 //! # Snapshots
 //!
 //! Snapshots are optional. They shorten the replay, and keep the producers whose batches retention
-//! has deleted. A log with snapshots makes these calls:
+//! has deleted, apart from the cases that [`Rebuild`] names. A log with snapshots makes these calls:
 //!
 //! | when | call |
 //! | --- | --- |

@@ -148,12 +148,15 @@ impl ProducerStates {
     /// Handles a truncation of the log to the range from `log_start` to `log_end`, exclusive. As in
     /// Kafka, `log_end` is assumed not to be above the high watermark.
     ///
-    /// Snapshots outside of the log or at `log_start` are dropped. If the map end offset equals
+    /// Snapshots below `log_start` or above `log_end` are dropped. If the map end offset equals
     /// `log_end`, the producer state is kept. Otherwise it is cleared: load a snapshot, and replay
     /// the log after the snapshot. Pending verifications are kept in both cases.
+    ///
+    /// Deviation: Kafka also drops the snapshot at `log_start`. After retention, that may be the
+    /// only one with the producers of the deleted segments.
     #[doc(alias = "truncateAndReload")]
     pub fn truncate(&mut self, log_start: i64, log_end: i64) -> Truncation {
-        let deleted = self.snapshots.remove_all(|offset| offset > log_end || offset <= log_start);
+        let deleted = self.snapshots.remove_all(|offset| offset > log_end || offset < log_start);
         let must_load = log_end != self.map_end_offset();
         if must_load {
             info!(log_start, log_end, "producer state must be reloaded after truncation");
@@ -344,6 +347,10 @@ pub enum RebuildStep {
 /// a snapshot does not hold them: the older cached batches of a producer that has not written since
 /// the snapshot, expired producers, and unreplicated transactions whose marker is below the
 /// snapshot's offset.
+///
+/// A producer whose batches are all below the log start offset is forgotten, and its retry is stored
+/// twice, unless a snapshot at or above that offset is loaded. [`ReloadFrom::LogStart`] loads none.
+/// After `DeleteRecords` the log can start inside its last segment, and may then have none.
 #[derive(Clone, Debug)]
 pub struct Rebuild {
     /// The base offsets of the segments, ascending.
@@ -430,11 +437,10 @@ impl Rebuild {
                     }
                 }
                 RebuildPhase::Load(previous_attempt) => {
-                    let is_loaded = previous_attempt == Some(states.map_end_offset());
-                    // If the host neither loaded nor dropped the last snapshot, skip that snapshot
-                    // and all older snapshots.
-                    let next = { states.snapshot_to_load(self.reload_from) }
-                        .filter(|&offset| !is_loaded && previous_attempt != Some(offset));
+                    // Another snapshot is tried only if the host has dropped the last one. If it
+                    // has neither loaded nor dropped that one, the whole log is replayed.
+                    let is_kept = previous_attempt.is_some_and(|it| states.snapshots.contains(it));
+                    let next = states.snapshot_to_load(self.reload_from).filter(|_| !is_kept);
                     let Some(offset) = next else {
                         // Deviation: Kafka skips the replay even now, so it misses the marker of a
                         // transaction in the snapshot, and the last stable offset never advances.

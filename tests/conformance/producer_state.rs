@@ -1,6 +1,7 @@
 //! The producer state of a partition log: Kafka's `ProducerStateManager`.
 
 use crate::fields::{Fields, check_eq, each_step_with_optional_expect, integer};
+use crate::pins;
 use crate::producer_batches::{Batches, check_completed_transactions};
 use crate::runner::{Outcome, VectorSuite};
 use crate::snapshot_file;
@@ -342,9 +343,18 @@ impl Replay {
 
     fn truncate_and_reload(&mut self, step: &Fields<'_>) -> Result<(), String> {
         let log_start = step.integer("log_start_offset")?;
-        let truncation = self.states.truncate(log_start, step.integer("log_end_offset")?);
+        let log_end = step.integer("log_end_offset")?;
+        let must_keep = log_start <= log_end && self.states.snapshots().contains(log_start);
+        let truncation = self.states.truncate(log_start, log_end);
         let now = now(step)?;
         self.delete_snapshot_files(truncation.deleted);
+        // Kafka deletes the snapshot at the log start. Once the host has done that, the rest of the
+        // vector applies.
+        check_eq("snapshot at the log start", &must_keep, &self.states.forget_snapshot(log_start))?;
+        if must_keep {
+            pins::report_deviation("snapshot at the log start");
+            self.delete_snapshot_files(vec![log_start]);
+        }
         if !truncation.must_load {
             return Ok(());
         }

@@ -5,7 +5,7 @@ use crate::log::{AppendOutcome, Log, data_batch, marker, snapshot_entries};
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
     MarkerKind, MissingSnapshots, Origin, ProducerConfig, ProducerLoadError, ProducerStates,
-    ProducerVerdict, RebuildStep, ReloadFrom, SnapshotEntry, snapshot_offset,
+    ProducerVerdict, Rebuild, RebuildStep, ReloadFrom, SnapshotEntry, snapshot_offset,
 };
 
 const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
@@ -20,12 +20,25 @@ fn rebuild_steps(
     valid_snapshots: &[i64],
 ) -> Vec<RebuildStep> {
     let base_offsets = segments.iter().copied();
-    let mut rebuild = states.rebuild(base_offsets, log_start, log_end, missing, ReloadFrom::Newest);
+    let rebuild = states.rebuild(base_offsets, log_start, log_end, missing, ReloadFrom::Newest);
+    let steps = execute(states, rebuild, valid_snapshots, &[]);
+    assert_eq!(states.map_end_offset(), log_end);
+    steps
+}
+
+/// Executes a rebuild of a log without producers' batches. Each valid snapshot has `entries`.
+fn execute(
+    states: &mut ProducerStates,
+    mut rebuild: Rebuild,
+    valid_snapshots: &[i64],
+    entries: &[SnapshotEntry],
+) -> Vec<RebuildStep> {
     let mut steps = Vec::new();
     while let Some(step) = rebuild.next_step(states) {
         match step {
             RebuildStep::Load(offset) if valid_snapshots.contains(&offset) => {
-                states.load_snapshot(offset, [], Timestamp::from_millis(0)).unwrap();
+                let now = Timestamp::from_millis(0);
+                states.load_snapshot(offset, entries.iter().copied(), now).unwrap();
             }
             RebuildStep::Load(offset) => assert!(states.forget_snapshot(offset)),
             RebuildStep::Write(offset) => states.snapshot_written(offset),
@@ -34,7 +47,6 @@ fn rebuild_steps(
         steps.push(step);
         assert!(steps.len() < 100, "{steps:?}");
     }
-    assert_eq!(states.map_end_offset(), log_end);
     steps
 }
 
@@ -102,10 +114,10 @@ fn a_clean_shutdown_leaves_nothing_to_replay() {
 
 #[test]
 fn snapshots_outside_the_log_are_deleted_and_replay_starts_at_the_log_start_offset() {
-    let mut states = with_snapshots(&[10, 12, 20, 30]);
+    let mut states = with_snapshots(&[10, 11, 20, 30]);
     let steps = rebuild_steps(&mut states, &[10, 20], (12, 25), MissingSnapshots::Scan, &[]);
     let expected = [
-        RebuildStep::Delete(vec![10, 12, 30]),
+        RebuildStep::Delete(vec![10, 11, 30]),
         RebuildStep::Load(20),
         replay(10, 12, 20),
         RebuildStep::Write(20),
@@ -113,6 +125,56 @@ fn snapshots_outside_the_log_are_deleted_and_replay_starts_at_the_log_start_offs
         RebuildStep::Write(25),
     ];
     assert_eq!(steps, expected);
+}
+
+/// Restarts a log that has these snapshots, and whose segments before the offset 3 are deleted.
+/// They had the only batch of a producer. Returns the loaded snapshots and the result of its retry.
+fn retry_after_retention(
+    (snapshots, valid_snapshots): (&[i64], &[i64]),
+    log_end: i64,
+    from: ReloadFrom,
+) -> (Vec<i64>, AppendOutcome) {
+    let mut log = Log::without_verification();
+    assert_eq!(log.append_from_client(&data_batch(7, 0, 0, 2, 0)), ACCEPTED);
+    let entries = snapshot_entries(&log.states);
+
+    let mut log = Log::without_verification();
+    log.states.list_snapshots(snapshots.iter().copied());
+    let rebuild = log.states.rebuild([3], 3, log_end, MissingSnapshots::Scan, from);
+    let steps = execute(&mut log.states, rebuild, valid_snapshots, &entries);
+    let loads = snapshots.iter().copied().filter(|it| steps.contains(&RebuildStep::Load(*it)));
+    (loads.collect(), log.append_from_client(&data_batch(7, 0, 0, 2, log_end)))
+}
+
+const RELOADS_OF_A_SNAPSHOT: [ReloadFrom; 5] = [
+    ReloadFrom::Newest,
+    ReloadFrom::OneBefore,
+    ReloadFrom::AtMost(0),
+    ReloadFrom::AtMost(3),
+    ReloadFrom::AtMost(9),
+];
+
+#[test]
+fn the_snapshot_at_the_log_start_keeps_the_producers_of_deleted_segments() {
+    for log_end in [3, 9] {
+        for from in RELOADS_OF_A_SNAPSHOT {
+            let result = retry_after_retention((&[3], &[3]), log_end, from);
+            assert_eq!(result, (vec![3], AppendOutcome::Duplicate(0, 2)), "{from:?}");
+        }
+        let result = retry_after_retention((&[3], &[3]), log_end, ReloadFrom::LogStart);
+        assert_eq!(result, (vec![], ACCEPTED));
+    }
+}
+
+/// The cleared state ends at the log start too, so its end does not show whether that one loaded.
+#[test]
+fn a_corrupt_snapshot_at_the_log_start_does_not_hide_a_newer_one() {
+    for from in RELOADS_OF_A_SNAPSHOT {
+        let (_, outcome) = retry_after_retention((&[3, 9], &[9]), 9, from);
+        assert_eq!(outcome, AppendOutcome::Duplicate(0, 2), "{from:?}");
+        assert_eq!(retry_after_retention((&[3, 9], &[]), 9, from), (vec![3, 9], ACCEPTED));
+    }
+    assert_eq!(retry_after_retention((&[3, 9], &[9]), 9, ReloadFrom::LogStart), (vec![], ACCEPTED));
 }
 
 #[test]

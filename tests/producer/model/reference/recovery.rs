@@ -62,7 +62,7 @@ impl Reference {
 
     /// Returns the deleted snapshots, and whether the state must be loaded.
     pub(crate) fn truncate(&mut self, log_start: i64, log_end: i64) -> (Vec<i64>, bool) {
-        let deleted = self.forget_snapshots(&|it| it <= log_start || log_end < it);
+        let deleted = self.forget_snapshots(&|it| it < log_start || log_end < it);
         if log_end == self.map_end_offset {
             self.on_log_start(log_start);
             return (deleted, false);
