@@ -1,0 +1,165 @@
+//! A disk in memory, which can lose its power between any two steps of a call.
+
+use super::super::Disk;
+use bytes::Bytes;
+use kafka_coordination::kraft::log::OffsetAndEpoch;
+use kafka_coordination::kraft::voters::DirectoryId;
+use kafka_coordination::kraft::{ElectionState, Persist};
+use kafka_coordination::{Random, SeededRandom};
+use std::cell::{RefCell, RefMut};
+use std::collections::BTreeMap;
+use std::io;
+use std::num::NonZeroU32;
+use std::rc::Rc;
+
+/// Each clone is the same disk, so that it outlives its host.
+#[derive(Clone)]
+pub(crate) struct MemoryDisk(pub(crate) Rc<RefCell<Content>>);
+
+pub(crate) struct Content {
+    /// The power fails at the next step for which this is true, given the step's name.
+    pub(crate) fails_at: Box<dyn FnMut(&'static str) -> bool>,
+    has_failed: bool,
+    random: SeededRandom,
+    directory_id: Option<DirectoryId>,
+    election: Option<ElectionState>,
+    /// The last offset and the bytes of each batch, in the order of their appends.
+    batches: Vec<(i64, Bytes)>,
+    /// The number of batches at the end of the log that a power failure may lose.
+    unsynced_count: usize,
+    snapshots: BTreeMap<OffsetAndEpoch, Bytes>,
+}
+
+impl Content {
+    /// A random number from 0 to `max`.
+    fn up_to(&mut self, max: usize) -> usize {
+        let bound = NonZeroU32::MIN.saturating_add(max.try_into().unwrap_or(u32::MAX));
+        self.random.below(bound) as usize
+    }
+
+    fn remove_batch(&mut self, index: usize) {
+        if index >= self.batches.len() - self.unsynced_count {
+            self.unsynced_count -= 1;
+        }
+        self.batches.remove(index);
+    }
+}
+
+impl MemoryDisk {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self(Rc::new(RefCell::new(Content {
+            fails_at: Box::new(|_| false),
+            has_failed: false,
+            random: SeededRandom::new(seed),
+            directory_id: None,
+            election: None,
+            batches: Vec::new(),
+            unsynced_count: 0,
+            snapshots: BTreeMap::new(),
+        })))
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.0.borrow().has_failed
+    }
+
+    /// Loses some of the batches that are not synced. The disk works again afterwards.
+    pub(crate) fn lose_power(&self) {
+        let content = &mut *self.0.borrow_mut();
+        let lost_count = content.up_to(content.unsynced_count);
+        content.batches.truncate(content.batches.len() - lost_count);
+        content.unsynced_count = 0;
+        content.has_failed = false;
+    }
+
+    fn step(&self, name: &'static str) -> io::Result<RefMut<'_, Content>> {
+        let mut content = self.0.borrow_mut();
+        if content.has_failed || (content.fails_at)(name) {
+            content.has_failed = true;
+            return Err(io::Error::other("the power has failed"));
+        }
+        Ok(content)
+    }
+}
+
+impl Disk for MemoryDisk {
+    fn directory_id(&self) -> io::Result<Option<DirectoryId>> {
+        Ok(self.0.borrow().directory_id)
+    }
+
+    fn store_directory_id(&mut self, id: DirectoryId) -> io::Result<()> {
+        self.step("store the directory id")?.directory_id = Some(id);
+        Ok(())
+    }
+
+    fn election(&self) -> io::Result<Option<ElectionState>> {
+        Ok(self.0.borrow().election.clone())
+    }
+
+    fn store_election(&mut self, persist: &Persist) -> io::Result<()> {
+        self.step("store the election state")?.election = Some(persist.election.clone());
+        Ok(())
+    }
+
+    fn read_log(&self, from: i64) -> io::Result<Bytes> {
+        let content = self.step("read the log")?;
+        let batches = content.batches.iter().skip_while(|(last_offset, _)| *last_offset < from);
+        let batches: Vec<&[u8]> = batches.take(3).map(|(_, bytes)| &**bytes).collect();
+        Ok(batches.concat().into())
+    }
+
+    fn append(&mut self, last_offset: i64, batch: &[u8]) -> io::Result<()> {
+        let mut content = self.step("append")?;
+        content.batches.push((last_offset, Bytes::copy_from_slice(batch)));
+        content.unsynced_count += 1;
+        Ok(())
+    }
+
+    fn sync_log(&mut self) -> io::Result<()> {
+        self.step("sync")?.unsynced_count = 0;
+        Ok(())
+    }
+
+    fn truncate_log(&mut self, end_offset: i64) -> io::Result<Option<i64>> {
+        loop {
+            let mut content = self.step("truncate")?;
+            let last_offset = content.batches.last().map(|(last_offset, _)| *last_offset);
+            if last_offset < Some(end_offset) {
+                return Ok(last_offset);
+            }
+            let index = content.batches.len() - 1;
+            content.remove_batch(index);
+        }
+    }
+
+    fn delete_log_before(&mut self, offset: i64) -> io::Result<()> {
+        loop {
+            let mut content = self.step("delete a batch")?;
+            let count = content.batches.partition_point(|(last_offset, _)| *last_offset < offset);
+            let Some(last_index) = count.checked_sub(1) else { return Ok(()) };
+            let index = content.up_to(last_index);
+            content.remove_batch(index);
+        }
+    }
+
+    fn snapshots(&self) -> BTreeMap<OffsetAndEpoch, u64> {
+        self.0.borrow().snapshots.iter().map(|(id, bytes)| (*id, bytes.len() as u64)).collect()
+    }
+
+    fn read_snapshot(&self, id: OffsetAndEpoch, position: u64, length: usize) -> io::Result<Bytes> {
+        let content = self.step("read a snapshot")?;
+        let bytes = content.snapshots.get(&id).ok_or(io::ErrorKind::NotFound)?;
+        let start = bytes.len().min(position.try_into().unwrap_or(usize::MAX));
+        Ok(bytes.slice(start..bytes.len().min(start.saturating_add(length))))
+    }
+
+    fn store_snapshot(&mut self, id: OffsetAndEpoch, bytes: &[u8]) -> io::Result<()> {
+        self.step("store a snapshot")?.snapshots.insert(id, Bytes::copy_from_slice(bytes));
+        Ok(())
+    }
+
+    fn delete_snapshots_before(&mut self, id: OffsetAndEpoch) -> io::Result<()> {
+        self.step("delete snapshots")?.snapshots.retain(|stored, _| *stored >= id);
+        Ok(())
+    }
+}

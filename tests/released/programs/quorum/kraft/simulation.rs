@@ -1,0 +1,277 @@
+//! Three nodes in one process, on a simulated clock, network and disks. Nothing here is for copying.
+
+#[path = "disk.rs"]
+pub(crate) mod disk;
+
+use super::{Host, Input, Outcome, Output, Result, bootstrap, format};
+use disk::MemoryDisk;
+use kafka_coordination::kraft::message::Response;
+use kafka_coordination::kraft::voters::{
+    Endpoint, Endpoints, ReplicaKey, SupportedVersions, VoterNode, VoterSet,
+};
+use kafka_coordination::kraft::{ChangeError, Correlation, ReplicaRole};
+use kafka_coordination::{
+    Clock, ErrorCode, ManualClock, Random, RequestId, SeededRandom, Timestamp,
+};
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+
+const CLUSTER_ID: &str = "cluster";
+/// Node 1 listens on port 9091, and so on.
+const BASE_PORT: u16 = 9090;
+
+pub(crate) fn run() -> Result<()> {
+    let mut quorum = Quorum::new(3, &[1, 2], 0)?;
+    println!("The leader's voters. Of each node: its role and epoch, its log, and its topics.\n");
+    println!("{:<36} {:<10} {:<25} {:<25} node 3", "what happens", "voters", "node 1", "node 2");
+    println!("{}", "-".repeat(124));
+    quorum.show(5_000, "an election; node 3 observes")?;
+    let first = quorum.leader().ok_or("there is no leader")?;
+    let voter = quorum.node(3)?.voter.clone();
+    let change = quorum.request(first, |id| Input::AddVoter(id, voter));
+    quorum.show(1_000, "node 3 is added as a voter")?;
+    assert_eq!(quorum.voter_changes.get(&change), Some(&Ok(())));
+
+    // Only with the third voter does a majority remain without the leader.
+    quorum.node(first)?.is_cut_off = true;
+    let lost = quorum.request(first, |id| Input::CreateTopic(id, "lost".into()));
+    quorum.show(8_000, "the leader is cut off, takes a topic")?;
+    let second = quorum.leader().ok_or("there is no leader")?;
+    let mut requests = Vec::new();
+    for name in 0..24 {
+        requests.push(quorum.request(second, |id| Input::CreateTopic(id, name.to_string().into())));
+        quorum.advance(100)?;
+    }
+    quorum.show(0, "the next one creates 24 topics")?;
+    quorum.node(first)?.is_cut_off = false;
+    quorum.show(3_000, "the first one fetches a snapshot")?;
+
+    (1..=3).try_for_each(|id| quorum.crash(id))?;
+    quorum.show(0, "all nodes lose their power")?;
+    (1..=3).try_for_each(|id| quorum.start(id))?;
+    quorum.show(8_000, "they recover from their disks")?;
+
+    let leader = quorum.leader().ok_or("there is no leader")?;
+    let follower = quorum.node(leader % 3 + 1)?.voter.key;
+    let change = quorum.request(leader, |id| Input::RemoveVoter(id, follower));
+    quorum.show(1_000, "a follower is removed as a voter")?;
+    assert_eq!(quorum.voter_changes.get(&change), Some(&Ok(())));
+
+    let is_created = |request| quorum.outcomes.get(request) == Some(&Outcome::Created);
+    assert!(requests.iter().all(is_created), "the second leader has acknowledged its writes");
+    assert_eq!(quorum.outcomes.get(&lost), Some(&Outcome::Unknown));
+    let has_all = |node: &Node| node.host.as_ref().is_some_and(|host| host.topics.len() == 24);
+    assert!(quorum.nodes.values().all(has_all), "each node has those topics, and no other");
+    println!("{}\nall have the 24 acknowledged topics", "-".repeat(124));
+    Ok(())
+}
+
+pub(crate) struct Node {
+    pub(crate) voter: VoterNode,
+    pub(crate) disk: MemoryDisk,
+    /// `None` after a crash.
+    pub(crate) host: Option<Host<MemoryDisk, SeededRandom>>,
+    /// Whether all messages from and to other nodes are lost.
+    pub(crate) is_cut_off: bool,
+}
+
+pub(crate) struct Quorum {
+    pub(crate) nodes: BTreeMap<i32, Node>,
+    pub(crate) outcomes: BTreeMap<RequestId, Outcome>,
+    pub(crate) voter_changes: BTreeMap<RequestId, Result<(), ChangeError>>,
+    /// The longest time that a message takes.
+    pub(crate) max_delay_ms: u32,
+    pub(crate) clock: ManualClock,
+    random: SeededRandom,
+    /// The receiver and the content of each message, by its time of arrival and its number.
+    messages: BTreeMap<(i64, u64), (i32, Input)>,
+    /// The sender of each request between two nodes that has no response yet.
+    senders: BTreeMap<RequestId, (i32, Correlation)>,
+    next_number: u64,
+}
+
+fn endpoint(id: i32) -> Endpoint {
+    Endpoint::new("CONTROLLER", "localhost", BASE_PORT + u16::try_from(id).unwrap_or_default())
+}
+
+impl Quorum {
+    /// Formats and starts the nodes from 1 to `count`.
+    pub(crate) fn new(count: i32, first_voters: &[i32], seed: u64) -> Result<Self> {
+        let mut quorum = Self {
+            nodes: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
+            voter_changes: BTreeMap::new(),
+            max_delay_ms: 5,
+            clock: ManualClock::new(Timestamp::from_millis(0)),
+            random: SeededRandom::new(seed),
+            messages: BTreeMap::new(),
+            senders: BTreeMap::new(),
+            next_number: 0,
+        };
+        (1..=count).try_for_each(|id| quorum.replace_disk(id))?;
+        let voters = first_voters.iter().filter_map(|id| quorum.nodes.get(id));
+        let voters = VoterSet::new(voters.map(|node| node.voter.clone()));
+        for &id in first_voters {
+            bootstrap(&mut quorum.node(id)?.disk, voters.clone(), Timestamp::from_millis(0))?;
+        }
+        (1..=count).try_for_each(|id| quorum.start(id))?;
+        Ok(quorum)
+    }
+
+    /// Replaces a node by one that is not running, and has a new disk.
+    pub(crate) fn replace_disk(&mut self, id: i32) -> Result<()> {
+        let mut disk = MemoryDisk::new(self.below(u32::MAX).into());
+        let voter = VoterNode {
+            key: ReplicaKey::new(id, format(&mut disk, &mut self.random)?),
+            endpoints: Endpoints::new([endpoint(id)]),
+            supported_versions: SupportedVersions::ALL,
+        };
+        self.nodes.insert(id, Node { voter, disk, host: None, is_cut_off: false });
+        Ok(())
+    }
+
+    pub(crate) fn below(&mut self, bound: u32) -> u32 {
+        NonZeroU32::new(bound).map_or(0, |bound| self.random.below(bound))
+    }
+
+    pub(crate) fn node(&mut self, id: i32) -> Result<&mut Node> {
+        Ok(self.nodes.get_mut(&id).ok_or("there is no such node")?)
+    }
+
+    /// The leader that other nodes can reach.
+    pub(crate) fn leader(&self) -> Option<i32> {
+        let leads = |host: &Host<_, _>| host.replica.role() == ReplicaRole::Leader;
+        let mut nodes = self.nodes.iter().filter(|(_, node)| !node.is_cut_off);
+        nodes.find(|(_, node)| node.host.as_ref().is_some_and(leads)).map(|(&id, _)| id)
+    }
+
+    pub(crate) fn start(&mut self, id: i32) -> Result<()> {
+        let addresses: Vec<_> = self.nodes.keys().copied().map(endpoint).collect();
+        let random = SeededRandom::new(self.below(u32::MAX).into());
+        let disk = self.node(id)?.disk.clone();
+        match Host::start((CLUSTER_ID, id), endpoint(id), &addresses, disk, random, &self.clock) {
+            Ok(host) => {
+                self.node(id)?.host = Some(host);
+                self.send_outputs(id)
+            }
+            Err(error) => self.handle_failure(id, &*error),
+        }
+    }
+
+    pub(crate) fn crash(&mut self, id: i32) -> Result<()> {
+        let node = self.node(id)?;
+        node.host = None;
+        node.disk.lose_power();
+        Ok(())
+    }
+
+    /// Sends the request of a client, which also reaches a node that is cut off.
+    pub(crate) fn request(&mut self, to: i32, input: impl FnOnce(RequestId) -> Input) -> RequestId {
+        let id = RequestId(self.next_number);
+        self.send(to, input(id));
+        id
+    }
+
+    /// Delivers the messages and fires the timers of the next `ms` milliseconds.
+    pub(crate) fn advance(&mut self, ms: i64) -> Result<()> {
+        let end = self.clock.monotonic().as_millis() + ms;
+        loop {
+            let arrival = self.messages.keys().next().map(|&(time, _)| (time, None));
+            let timers = self.nodes.iter().filter_map(|(&id, node)| {
+                Some((node.host.as_ref()?.replica.next_deadline()?.as_millis(), Some(id)))
+            });
+            let next = arrival.into_iter().chain(timers).min().filter(|&(time, _)| time <= end);
+            let time = next.map_or(end, |(time, _)| time);
+            self.clock.advance((time - self.clock.monotonic().as_millis()).max(0));
+            let Some((_, timer)) = next else { return Ok(()) };
+            let timeout = timer.map(|id| (id, Input::Timeout));
+            if let Some((id, input)) = timeout.or_else(|| Some(self.messages.pop_first()?.1)) {
+                self.deliver(id, input)?;
+            }
+        }
+    }
+
+    fn deliver(&mut self, id: i32, input: Input) -> Result<()> {
+        let node = self.nodes.get_mut(&id).ok_or("there is no such node")?;
+        let Some(host) = &mut node.host else {
+            // The connection is refused.
+            if let Input::Request(request, ..) = input
+                && let Some((sender, correlation)) = self.senders.remove(&request)
+            {
+                let failure = Response::Failed(ErrorCode::BrokerNotAvailable);
+                self.send(sender, Input::Response(correlation, failure));
+            }
+            return Ok(());
+        };
+        let result = host.handle(input, &self.clock);
+        // What a node has sent before its crash still arrives.
+        self.send_outputs(id)?;
+        result.or_else(|error| self.handle_failure(id, &*error))
+    }
+
+    /// A node crashes when its disk loses power. Any other error is a bug.
+    fn handle_failure(&mut self, id: i32, error: &dyn std::error::Error) -> Result<()> {
+        if self.node(id)?.disk.has_failed() {
+            return self.crash(id);
+        }
+        Err(format!("node {id}: {error}").into())
+    }
+
+    fn send_outputs(&mut self, from: i32) -> Result<()> {
+        let host = self.node(from)?.host.as_mut();
+        for output in host.map(|host| std::mem::take(&mut host.outputs)).unwrap_or_default() {
+            match output {
+                Output::Send(correlation, address, request) => {
+                    // Connect by the address: the node id of a bootstrap server is not known.
+                    let to = i32::from(address.port - BASE_PORT);
+                    if self.are_connected(from, to) {
+                        let id =
+                            self.request(to, |id| Input::Request(id, CLUSTER_ID.into(), request));
+                        self.senders.insert(id, (from, correlation));
+                    }
+                }
+                Output::Response(id, response) => {
+                    let (to, correlation) = self.senders.remove(&id).ok_or("a second response")?;
+                    if self.are_connected(from, to) {
+                        self.send(to, Input::Response(correlation, response));
+                    }
+                }
+                Output::TopicCreation(id, outcome) => {
+                    self.outcomes.insert(id, outcome);
+                }
+                Output::VoterChange(id, result) => {
+                    self.voter_changes.insert(id, result);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn are_connected(&self, from: i32, to: i32) -> bool {
+        [from, to].iter().all(|id| self.nodes.get(id).is_some_and(|node| !node.is_cut_off))
+    }
+
+    fn send(&mut self, to: i32, input: Input) {
+        let delay_ms = 1 + self.below(self.max_delay_ms);
+        let arrival = self.clock.monotonic().as_millis() + i64::from(delay_ms);
+        self.messages.insert((arrival, self.next_number), (to, input));
+        self.next_number += 1;
+    }
+
+    /// Advances the clock, and prints the state of each node.
+    fn show(&mut self, ms: i64, event: &str) -> Result<()> {
+        self.advance(ms)?;
+        let leader = self.leader().and_then(|id| self.nodes.get(&id)?.host.as_ref());
+        let voters = leader.iter().flat_map(|host| host.replica.control_log().voters().ids());
+        print!("{event:<36} {:<10}", format!("{:?}", voters.collect::<Vec<_>>()));
+        for node in self.nodes.values() {
+            let state = node.host.as_ref().map(|Host { replica, topics, .. }| {
+                let offsets = replica.log().start_offset()..replica.log().end_offset();
+                format!("{:?} {}, {offsets:?}, {}", replica.role(), replica.epoch(), topics.len())
+            });
+            print!(" {:<25}", state.as_deref().unwrap_or("down"));
+        }
+        println!();
+        Ok(())
+    }
+}
