@@ -4,6 +4,7 @@
 //! | module | subject |
 //! | --- | --- |
 //! | `requests` | how a host passes in a request, and gets the topics of the response |
+//! | `unresolved` | updates and removals of partitions whose topic id is known or not |
 //! | `decisions` | per-partition decisions, as pure functions |
 //! | `delayed` | delayed fetches that are dropped, late or superseded, or lose their session |
 //! | `change_tracking` | which partitions a fetch visits if the host marks those that change |
@@ -69,3 +70,4 @@ mod serde_check;
 mod shards;
 mod sizes;
 mod state;
+mod unresolved;
