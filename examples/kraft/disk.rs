@@ -1,9 +1,9 @@
 //! A disk in memory, which can lose its power between any two steps of a call.
 
-use super::super::Disk;
+use super::super::host::{Disk, Identity};
 use bytes::Bytes;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
-use kafka_coordination::kraft::voters::DirectoryId;
+use kafka_coordination::kraft::message::LogBatch;
 use kafka_coordination::kraft::{ElectionState, Persist};
 use kafka_coordination::{Random, SeededRandom};
 use std::cell::{RefCell, RefMut};
@@ -21,10 +21,11 @@ pub(crate) struct Content {
     pub(crate) fails_at: Box<dyn FnMut(&'static str) -> bool>,
     has_failed: bool,
     random: SeededRandom,
-    directory_id: Option<DirectoryId>,
+    identity: Option<Identity>,
     election: Option<ElectionState>,
+    synced_end_offset: i64,
     /// The last offset and the bytes of each batch, in the order of their appends.
-    batches: Vec<(i64, Bytes)>,
+    pub(crate) batches: Vec<(i64, Bytes)>,
     /// The number of batches at the end of the log that a power failure may lose.
     unsynced_count: usize,
     snapshots: BTreeMap<OffsetAndEpoch, Bytes>,
@@ -51,8 +52,9 @@ impl MemoryDisk {
             fails_at: Box::new(|_| false),
             has_failed: false,
             random: SeededRandom::new(seed),
-            directory_id: None,
+            identity: None,
             election: None,
+            synced_end_offset: 0,
             batches: Vec::new(),
             unsynced_count: 0,
             snapshots: BTreeMap::new(),
@@ -83,12 +85,12 @@ impl MemoryDisk {
 }
 
 impl Disk for MemoryDisk {
-    fn directory_id(&self) -> io::Result<Option<DirectoryId>> {
-        Ok(self.0.borrow().directory_id)
+    fn identity(&self) -> io::Result<Option<Identity>> {
+        Ok(self.0.borrow().identity.clone())
     }
 
-    fn store_directory_id(&mut self, id: DirectoryId) -> io::Result<()> {
-        self.step("store the directory id")?.directory_id = Some(id);
+    fn store_identity(&mut self, identity: &Identity) -> io::Result<()> {
+        self.step("store the identity")?.identity = Some(identity.clone());
         Ok(())
     }
 
@@ -101,6 +103,15 @@ impl Disk for MemoryDisk {
         Ok(())
     }
 
+    fn synced_end_offset(&self) -> io::Result<i64> {
+        Ok(self.0.borrow().synced_end_offset)
+    }
+
+    fn store_synced_end_offset(&mut self, offset: i64) -> io::Result<()> {
+        self.step("store the synced end offset")?.synced_end_offset = offset;
+        Ok(())
+    }
+
     fn read_log(&self, from: i64) -> io::Result<Bytes> {
         let content = self.step("read the log")?;
         let batches = content.batches.iter().skip_while(|(last_offset, _)| *last_offset < from);
@@ -108,9 +119,9 @@ impl Disk for MemoryDisk {
         Ok(batches.concat().into())
     }
 
-    fn append(&mut self, last_offset: i64, batch: &[u8]) -> io::Result<()> {
+    fn append(&mut self, batch: &LogBatch, bytes: &[u8]) -> io::Result<()> {
         let mut content = self.step("append")?;
-        content.batches.push((last_offset, Bytes::copy_from_slice(batch)));
+        content.batches.push((batch.last_offset, Bytes::copy_from_slice(bytes)));
         content.unsynced_count += 1;
         Ok(())
     }
@@ -120,12 +131,16 @@ impl Disk for MemoryDisk {
         Ok(())
     }
 
-    fn truncate_log(&mut self, end_offset: i64) -> io::Result<Option<i64>> {
+    fn truncate_log(&mut self, end_offset: i64) -> io::Result<()> {
+        // Each start calls this, and has no torn batch to delete here.
+        if self.0.borrow().batches.last().is_none_or(|(last_offset, _)| *last_offset < end_offset) {
+            return Ok(());
+        }
         loop {
             let mut content = self.step("truncate")?;
             let last_offset = content.batches.last().map(|(last_offset, _)| *last_offset);
             if last_offset < Some(end_offset) {
-                return Ok(last_offset);
+                return Ok(());
             }
             let index = content.batches.len() - 1;
             content.remove_batch(index);

@@ -3,13 +3,13 @@
 #[path = "disk.rs"]
 pub(crate) mod disk;
 
-use super::{Host, Input, Outcome, Output, Result, bootstrap, format};
+use super::host::{Disk, Host, Outcome, Output, Result, Settings, bootstrap, format, voter_node};
+use bytes::Bytes;
 use disk::MemoryDisk;
-use kafka_coordination::kraft::message::Response;
-use kafka_coordination::kraft::voters::{
-    Endpoint, Endpoints, ReplicaKey, SupportedVersions, VoterNode, VoterSet,
-};
-use kafka_coordination::kraft::{ChangeError, Correlation, ReplicaRole};
+use kafka_coordination::kraft::format::Address;
+use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter, Request, Response};
+use kafka_coordination::kraft::voters::{ReplicaKey, VoterNode, VoterSet};
+use kafka_coordination::kraft::{ChangeError, Correlation, ReplicaRole, Reply};
 use kafka_coordination::{
     Clock, ErrorCode, ManualClock, Random, RequestId, SeededRandom, Timestamp,
 };
@@ -19,9 +19,10 @@ use std::num::NonZeroU32;
 const CLUSTER_ID: &str = "cluster";
 /// Node 1 listens on port 9091, and so on.
 const BASE_PORT: u16 = 9090;
+pub(crate) const SETTINGS: Settings = Settings { records_per_snapshot: 10, append_linger_ms: 25 };
 
 pub(crate) fn run() -> Result<()> {
-    let mut quorum = Quorum::new(3, &[1, 2], 0)?;
+    let mut quorum = Quorum::new(3, &[1, 2], SETTINGS, 0)?;
     println!("The leader's voters. Of each node: its role and epoch, its log, and its topics.\n");
     println!("{:<36} {:<10} {:<25} {:<25} node 3", "what happens", "voters", "node 1", "node 2");
     println!("{}", "-".repeat(124));
@@ -34,12 +35,13 @@ pub(crate) fn run() -> Result<()> {
 
     // Only with the third voter does a majority remain without the leader.
     quorum.node(first)?.is_cut_off = true;
-    let lost = quorum.request(first, |id| Input::CreateTopic(id, "lost".into()));
+    let lost = quorum.request(first, |id| Input::Command(id, "create lost".into()));
     quorum.show(8_000, "the leader is cut off, takes a topic")?;
     let second = quorum.leader().ok_or("there is no leader")?;
     let mut requests = Vec::new();
     for name in 0..24 {
-        requests.push(quorum.request(second, |id| Input::CreateTopic(id, name.to_string().into())));
+        requests
+            .push(quorum.request(second, |id| Input::Command(id, format!("create {name}").into())));
         quorum.advance(100)?;
     }
     quorum.show(0, "the next one creates 24 topics")?;
@@ -57,13 +59,54 @@ pub(crate) fn run() -> Result<()> {
     quorum.show(1_000, "a follower is removed as a voter")?;
     assert_eq!(quorum.voter_changes.get(&change), Some(&Ok(())));
 
-    let is_created = |request| quorum.outcomes.get(request) == Some(&Outcome::Created);
+    let is_created =
+        |request| quorum.outcomes.get(request) == Some(&Outcome::Applied("created".into()));
     assert!(requests.iter().all(is_created), "the second leader has acknowledged its writes");
     assert_eq!(quorum.outcomes.get(&lost), Some(&Outcome::Unknown));
-    let has_all = |node: &Node| node.host.as_ref().is_some_and(|host| host.topics.len() == 24);
+    let has_all =
+        |node: &Node| node.host.as_ref().is_some_and(|host| host.state.topics.len() == 24);
     assert!(quorum.nodes.values().all(has_all), "each node has those topics, and no other");
     println!("{}\nall have the 24 acknowledged topics", "-".repeat(124));
     Ok(())
+}
+
+/// What a node receives.
+pub(crate) enum Input {
+    Request(RequestId, Request),
+    Response(Correlation, Response),
+    Timeout,
+    Command(RequestId, Bytes),
+    AddVoter(RequestId, VoterNode),
+    RemoveVoter(RequestId, ReplicaKey),
+}
+
+/// Messages are values here. Between processes they are bytes, as in `kraft_server/server.rs`.
+fn handle(
+    host: &mut Host<MemoryDisk, SeededRandom>,
+    input: Input,
+    clock: &ManualClock,
+) -> Result<()> {
+    let (replica, random, now) = (&mut host.replica, &mut host.random, clock.monotonic());
+    match input {
+        Input::Request(id, request) => {
+            let size = |snapshot| host.disk.snapshots().get(&snapshot).copied();
+            replica.handle_request(id, CLUSTER_ID, &request, size, random, now);
+        }
+        Input::Response(correlation, response) => {
+            replica.handle_response(correlation, response, random, now);
+        }
+        Input::Timeout => replica.handle_timeout(random, now),
+        Input::Command(id, command) => host.submit(id, command, now),
+        Input::AddVoter(id, VoterNode { key: voter, endpoints, .. }) => {
+            let acknowledge = Acknowledge::Committed;
+            let request = AddVoter { cluster_id: None, voter, endpoints, acknowledge };
+            replica.handle_add_voter(id, &request, random, now);
+        }
+        Input::RemoveVoter(id, voter) => {
+            host.remove_voter(id, &RemoveVoter { cluster_id: None, voter }, now);
+        }
+    }
+    host.execute_effects(clock)
 }
 
 pub(crate) struct Node {
@@ -82,6 +125,7 @@ pub(crate) struct Quorum {
     /// The longest time that a message takes.
     pub(crate) max_delay_ms: u32,
     pub(crate) clock: ManualClock,
+    settings: Settings,
     random: SeededRandom,
     /// The receiver and the content of each message, by its time of arrival and its number.
     messages: BTreeMap<(i64, u64), (i32, Input)>,
@@ -90,19 +134,25 @@ pub(crate) struct Quorum {
     next_number: u64,
 }
 
-fn endpoint(id: i32) -> Endpoint {
-    Endpoint::new("CONTROLLER", "localhost", BASE_PORT + u16::try_from(id).unwrap_or_default())
+fn address(id: i32) -> Address {
+    Address { host: "localhost".into(), port: BASE_PORT + u16::try_from(id).unwrap_or_default() }
 }
 
 impl Quorum {
     /// Formats and starts the nodes from 1 to `count`.
-    pub(crate) fn new(count: i32, first_voters: &[i32], seed: u64) -> Result<Self> {
+    pub(crate) fn new(
+        count: i32,
+        first_voters: &[i32],
+        settings: Settings,
+        seed: u64,
+    ) -> Result<Self> {
         let mut quorum = Self {
             nodes: BTreeMap::new(),
             outcomes: BTreeMap::new(),
             voter_changes: BTreeMap::new(),
             max_delay_ms: 5,
             clock: ManualClock::new(Timestamp::from_millis(0)),
+            settings,
             random: SeededRandom::new(seed),
             messages: BTreeMap::new(),
             senders: BTreeMap::new(),
@@ -121,11 +171,8 @@ impl Quorum {
     /// Replaces a node by one that is not running, and has a new disk.
     pub(crate) fn replace_disk(&mut self, id: i32) -> Result<()> {
         let mut disk = MemoryDisk::new(self.below(u32::MAX).into());
-        let voter = VoterNode {
-            key: ReplicaKey::new(id, format(&mut disk, &mut self.random)?),
-            endpoints: Endpoints::new([endpoint(id)]),
-            supported_versions: SupportedVersions::ALL,
-        };
+        let voter =
+            voter_node(&format(&mut disk, (CLUSTER_ID, id), address(id), &mut self.random)?);
         self.nodes.insert(id, Node { voter, disk, host: None, is_cut_off: false });
         Ok(())
     }
@@ -146,10 +193,10 @@ impl Quorum {
     }
 
     pub(crate) fn start(&mut self, id: i32) -> Result<()> {
-        let addresses: Vec<_> = self.nodes.keys().copied().map(endpoint).collect();
+        let addresses: Vec<_> = self.nodes.keys().copied().map(address).collect();
         let random = SeededRandom::new(self.below(u32::MAX).into());
         let disk = self.node(id)?.disk.clone();
-        match Host::start((CLUSTER_ID, id), endpoint(id), &addresses, disk, random, &self.clock) {
+        match Host::start(self.settings, &addresses, disk, random, &self.clock) {
             Ok(host) => {
                 self.node(id)?.host = Some(host);
                 self.send_outputs(id)
@@ -203,7 +250,7 @@ impl Quorum {
             }
             return Ok(());
         };
-        let result = host.handle(input, &self.clock);
+        let result = handle(host, input, &self.clock);
         // What a node has sent before its crash still arrives.
         self.send_outputs(id)?;
         result.or_else(|error| self.handle_failure(id, &*error))
@@ -225,22 +272,24 @@ impl Quorum {
                     // Connect by the address: the node id of a bootstrap server is not known.
                     let to = i32::from(address.port - BASE_PORT);
                     if self.are_connected(from, to) {
-                        let id =
-                            self.request(to, |id| Input::Request(id, CLUSTER_ID.into(), request));
+                        let id = self.request(to, |id| Input::Request(id, request));
                         self.senders.insert(id, (from, correlation));
                     }
                 }
-                Output::Response(id, response) => {
+                // The operator has sent this request.
+                Output::Reply(id, Reply::VoterChange { result, .. }, _)
+                    if !self.senders.contains_key(&id) =>
+                {
+                    self.voter_changes.insert(id, result);
+                }
+                Output::Reply(id, reply, bytes) => {
                     let (to, correlation) = self.senders.remove(&id).ok_or("a second response")?;
                     if self.are_connected(from, to) {
-                        self.send(to, Input::Response(correlation, response));
+                        self.send(to, Input::Response(correlation, reply.into_response(bytes)?));
                     }
                 }
-                Output::TopicCreation(id, outcome) => {
+                Output::Outcome(id, outcome) => {
                     self.outcomes.insert(id, outcome);
-                }
-                Output::VoterChange(id, result) => {
-                    self.voter_changes.insert(id, result);
                 }
             }
         }
@@ -265,9 +314,10 @@ impl Quorum {
         let voters = leader.iter().flat_map(|host| host.replica.control_log().voters().ids());
         print!("{event:<36} {:<10}", format!("{:?}", voters.collect::<Vec<_>>()));
         for node in self.nodes.values() {
-            let state = node.host.as_ref().map(|Host { replica, topics, .. }| {
+            let state = node.host.as_ref().map(|Host { replica, state, .. }| {
                 let offsets = replica.log().start_offset()..replica.log().end_offset();
-                format!("{:?} {}, {offsets:?}, {}", replica.role(), replica.epoch(), topics.len())
+                let count = state.topics.len();
+                format!("{:?} {}, {offsets:?}, {count}", replica.role(), replica.epoch())
             });
             print!(" {:<25}", state.as_deref().unwrap_or("down"));
         }

@@ -1,19 +1,32 @@
-//! The host of `examples/kraft.rs`, through power failures at any step of its disk, partitions,
-//! delays, a lost disk and changes of the voters. `STORAGE_SEEDS` is the number of runs, and
-//! `STORAGE_SEED` replays one.
+//! The host of `examples/kraft_server`, through power failures at any step of its disk, partitions,
+//! delays, lost records and changes of the voters. `STORAGE_SEEDS` is the number of runs, and
+//! `STORAGE_SEED` replays one. `tests/controllers` runs the whole program.
 
+#[cfg(feature = "wire")]
+#[allow(dead_code, reason = "only the program limits requests")]
+#[path = "../../examples/kraft_server/connection.rs"]
+mod connection;
 #[allow(dead_code, reason = "only the program calls `main`")]
 #[path = "../../examples/kraft.rs"]
 mod example;
+#[cfg(feature = "std")]
+#[path = "../../examples/kraft_server/files.rs"]
+mod files;
+
+#[cfg(feature = "std")]
+mod on_files;
+#[cfg(feature = "wire")]
+mod on_sockets;
 
 use crate::choices::Choices;
 use crate::events::without_host_mistakes;
 use crate::seed::storage_seeds;
 use bytes::Bytes;
-use example::simulation::Quorum;
-use example::{Input, Outcome, Result};
-use kafka_coordination::RequestId;
-use kafka_coordination::kraft::voters::VoterSet;
+use example::host::{self, Disk, Outcome, Result, Settings};
+use example::simulation::{Input, Quorum, SETTINGS};
+use kafka_coordination::kraft::log::{OffsetAndEpoch, SnapshotHeader};
+use kafka_coordination::kraft::voters::{KRaftVersion, VoterSet};
+use kafka_coordination::{RequestId, Timestamp};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -21,10 +34,11 @@ use std::rc::Rc;
 const NODES: [i32; 4] = [1, 2, 3, 4];
 
 /// The steps of a disk at which its power fails, each with the mean number of such steps before that.
-const FAILURES: [(&str, usize); 9] = [
+const FAILURES: [(&str, usize); 10] = [
     ("store the election state", 30),
     ("append", 150),
     ("sync", 100),
+    ("store the synced end offset", 150),
     ("truncate", 4),
     ("read the log", 500),
     ("delete a batch", 25),
@@ -40,6 +54,8 @@ struct Run {
     quorum: Quorum,
     choices: Choices,
     names: BTreeMap<RequestId, Bytes>,
+    /// For each read, the topics that were acknowledged before it was sent.
+    reads: BTreeMap<RequestId, Vec<Bytes>>,
     coverage: Coverage,
 }
 
@@ -61,10 +77,18 @@ impl Run {
     }
 
     fn create_topic(&mut self, node: i32, name: usize) -> RequestId {
-        let name = Bytes::from(name.to_string());
-        let id = self.quorum.request(node, |id| Input::CreateTopic(id, name.clone()));
-        self.names.insert(id, name);
+        let id =
+            self.quorum.request(node, |id| Input::Command(id, format!("create {name}").into()));
+        self.names.insert(id, name.to_string().into());
         id
+    }
+
+    fn list_topics(&mut self, node: i32) {
+        let is_applied = |id| matches!(self.quorum.outcomes.get(id), Some(Outcome::Applied(_)));
+        let latest = self.names.iter().rev().filter(|(id, _)| is_applied(*id)).take(10);
+        let latest = latest.map(|(_, name)| name.clone()).collect();
+        let id = self.quorum.request(node, |id| Input::Command(id, "list".into()));
+        self.reads.insert(id, latest);
     }
 
     fn voters_of(&self, id: i32) -> Option<&VoterSet> {
@@ -95,6 +119,7 @@ impl Run {
             5..=16 => self.quorum.node(id)?.is_cut_off = false,
             17..=20 => self.quorum.max_delay_ms = self.choices.pick(&[5, 5, 50, 50, 300, 2_500]),
             21..=28 => self.change_voters(id),
+            29..=38 => self.list_topics(id),
             _ => {}
         }
         if self.quorum.nodes[&id].host.is_none() {
@@ -105,7 +130,31 @@ impl Run {
             let name = step + self.choices.below(4);
             self.create_topic(node, name);
         }
-        self.quorum.advance(self.choices.below(300).try_into()?)
+        self.quorum.advance(self.choices.below(300).try_into()?)?;
+        // A node may acknowledge its whole log, so it has to notice the loss of any part.
+        for host in self.quorum.nodes.values().filter_map(|node| node.host.as_ref()) {
+            assert_eq!(host.disk.synced_end_offset()?, host.replica.log().end_offset());
+        }
+        Ok(())
+    }
+
+    /// The node loses whole batches at the end of its log, which then looks complete.
+    fn lose_synced_records(&mut self, id: i32) -> Result<()> {
+        let is_all_in_snapshot = |quorum: &Quorum| {
+            let log = quorum.nodes[&id].host.as_ref().unwrap().replica.log();
+            log.latest_snapshot() == Some(log.end())
+        };
+        if is_all_in_snapshot(&self.quorum) {
+            self.check(2_000)?;
+        }
+        self.quorum.crash(id)?;
+        let mut disk = self.quorum.nodes[&id].disk.0.borrow_mut();
+        let kept_count = self.choices.below(disk.batches.len());
+        disk.batches.truncate(kept_count);
+        drop(disk);
+        let refusal = self.quorum.start(id).expect_err("the node starts without its records");
+        assert!(refusal.to_string().contains("but was synced up to"), "{refusal}");
+        Ok(())
     }
 
     fn heal(&mut self) -> Result<()> {
@@ -132,13 +181,18 @@ impl Run {
             // All nodes have all records, so the quorum can afford the loss of one disk.
             if round == 0 && self.choices.one_in(2) {
                 let id = self.choices.pick(&NODES);
+                self.lose_synced_records(id)?;
                 self.quorum.replace_disk(id)?;
                 self.heal()?;
                 // Its former key is removed, and then it joins as a new voter.
+                let key = self.quorum.nodes[&id].voter.key;
                 for _ in 0..2 {
-                    self.change_voters(id);
-                    self.quorum.advance(3_000)?;
+                    if !self.voters_of(id).unwrap().is_voter(&key) {
+                        self.change_voters(id);
+                        self.quorum.advance(3_000)?;
+                    }
                 }
+                assert!(self.voters_of(id).unwrap().is_voter(&key), "{key} has not joined");
                 self.count("a lost disk", 1);
             }
         }
@@ -154,24 +208,31 @@ impl Run {
         let leader = self.quorum.leader().ok_or("there is no leader")?;
         let request = self.create_topic(leader, new_name);
         self.quorum.advance(2_000)?;
-        assert_eq!(self.quorum.outcomes.get(&request), Some(&Outcome::Created));
+        assert_eq!(self.quorum.outcomes.get(&request), Some(&Outcome::Applied("created".into())));
 
-        let topics = |id: &i32| &self.quorum.nodes[id].host.as_ref().unwrap().topics;
+        let topics = |id: &i32| &self.quorum.nodes[id].host.as_ref().unwrap().state.topics;
         assert!(NODES.iter().all(|id| topics(id) == topics(&leader)), "the nodes differ");
         let (mut created, mut possible) = (BTreeSet::new(), BTreeSet::new());
         for (request, name) in &self.names {
-            let outcome = self.quorum.outcomes.get(request).copied();
-            if matches!(outcome, Some(Outcome::Created | Outcome::AlreadyExists)) {
+            let outcome = self.quorum.outcomes.get(request);
+            if matches!(outcome, Some(Outcome::Applied(_))) {
                 assert!(topics(&leader).contains(name), "{name:?} is lost after {outcome:?}");
             }
-            if outcome == Some(Outcome::Created) {
+            if outcome == Some(&Outcome::Applied("created".into())) {
                 assert!(created.insert(name), "{name:?} was created twice");
             }
-            if !matches!(outcome, Some(Outcome::Rejected | Outcome::AlreadyExists)) {
+            if outcome != Some(&Outcome::Rejected) {
                 possible.insert(name);
             }
         }
         assert!(topics(&leader).iter().all(|name| possible.contains(name)), "a rejected write");
+        for (request, earlier) in &self.reads {
+            if let Some(Outcome::Applied(list)) = self.quorum.outcomes.get(request) {
+                let listed: BTreeSet<_> = list.split(|&byte| byte == b'\n').collect();
+                assert!(earlier.iter().all(|name| listed.contains(&**name)), "a stale read");
+                self.count("a read", 1);
+            }
+        }
         Ok(())
     }
 }
@@ -182,10 +243,13 @@ fn no_acknowledged_write_is_lost() {
     let seeds = storage_seeds(40);
     for seed in seeds.clone() {
         println!("STORAGE_SEED={seed}");
+        let mut choices = Choices::new(seed);
+        let settings = Settings { append_linger_ms: choices.pick(&[0, 25]), ..SETTINGS };
         let mut run = Run {
-            quorum: Quorum::new(4, &[1, 2, 3], seed).unwrap(),
-            choices: Choices::new(seed),
+            quorum: Quorum::new(4, &[1, 2, 3], settings, seed).unwrap(),
+            choices,
             names: BTreeMap::new(),
+            reads: BTreeMap::new(),
             coverage: Rc::clone(&coverage),
         };
         without_host_mistakes(|| run.run()).unwrap();
@@ -193,7 +257,7 @@ fn no_acknowledged_write_is_lost() {
     let coverage = coverage.borrow();
     println!("{coverage:#?}");
     if seeds.count() >= 40 {
-        let others = ["a lost disk", "a change of the voters", "an unknown outcome"];
+        let others = ["a lost disk", "a change of the voters", "an unknown outcome", "a read"];
         for what in FAILURES.map(|(step, _)| step).iter().chain(&others) {
             assert!(coverage.get(what) > Some(&0), "no run has {what}");
         }
@@ -205,11 +269,34 @@ fn the_story_of_the_example_runs() {
     without_host_mistakes(example::simulation::run).unwrap();
 }
 
+/// `kafka-storage format` writes such records.
+#[test]
+fn the_records_of_the_bootstrap_checkpoint_are_not_applied() -> Result<()> {
+    let mut quorum = Quorum::new(1, &[], SETTINGS, 0)?;
+    quorum.crash(1)?;
+    let (node, id, now) = (quorum.node(1)?, OffsetAndEpoch::BOOTSTRAP, Timestamp::from_millis(0));
+    let header = SnapshotHeader {
+        last_contained_log_timestamp: now,
+        kraft_version: KRaftVersion::V1,
+        voters: Some(VoterSet::new([node.voter.clone()])),
+    };
+    node.disk.store_snapshot(id, &host::encode_snapshot(id, &header, &["feature".into()], now)?)?;
+    quorum.start(1)?;
+    quorum.advance(5_000)?;
+    let read = quorum.request(1, |id| Input::Command(id, "list".into()));
+    quorum.advance(1_000)?;
+    assert_eq!(quorum.outcomes.get(&read), Some(&Outcome::Applied(Bytes::new())));
+    Ok(())
+}
+
 /// Apart from its indentation, each block of code in the guide is a part of the example.
 #[test]
 fn the_guide_prints_the_code_that_runs_here() {
     let unindented = |code: &str| code.lines().map(str::trim).collect::<Vec<_>>().join("\n");
-    let example = unindented(include_str!("../../examples/kraft.rs"));
+    let example = unindented(concat!(
+        include_str!("../../examples/kraft_server/host.rs"),
+        include_str!("../../examples/kraft_server/server.rs"),
+    ));
     let blocks = include_str!("../../docs/modules/kraft.md").split("```rust\n").skip(1);
     let blocks: Vec<_> = blocks.map(|rest| rest.split_once("```").unwrap().0).collect();
     assert!(!blocks.is_empty());

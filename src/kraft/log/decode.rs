@@ -10,10 +10,13 @@ use bytes::Bytes;
 /// Splits bytes of a log or of a snapshot into batches, and verifies their checksums. It is the
 /// inverse of [`encode_log_batch`](super::encode_log_batch).
 ///
-/// Each batch shares the buffer of `bytes`. A last batch that is cut short is left out without an
-/// error, as at the end of a fetch response. A damaged length field can look the same, so
-/// this function does not show that a log is complete: compare the bytes of its batches with the
-/// length that you have synced. [`SnapshotReader`](super::SnapshotReader) checks a snapshot. O(bytes).
+/// Each batch is [`BatchContent::Encoded`]. Its `bytes` give its length, and share the buffer of the
+/// input. The checksum covers neither the base offset nor the epoch.
+///
+/// A last batch that is cut short is left out without an error, as at the end of a fetch response.
+/// A damaged length field can look the same, so this function does not show that a log is complete:
+/// store the end offset that you have synced, and compare the log's end with it.
+/// [`SnapshotReader`](super::SnapshotReader) checks a snapshot. O(bytes).
 ///
 /// ```
 /// use kafka_coordination::Timestamp;

@@ -1,5 +1,5 @@
 //! Encodes and decodes the messages of a [`Replica`](crate::kraft::Replica), as frames without
-//! their length prefix.
+//! their length prefix. The repository's `examples/kraft_server` has all of these calls, with sockets.
 //!
 //! | when | call |
 //! | --- | --- |
@@ -9,6 +9,14 @@
 //! | [`ReplicaEffect::Send`](crate::kraft::ReplicaEffect::Send) | [`encode_request`]; store the [`Preamble`](super::Preamble) with the `Correlation` |
 //! | a response arrives | [`decode_answer`] |
 //! | [`ReplicaEffect::Append`](crate::kraft::ReplicaEffect::Append) | [`encode_log_batch`](crate::kraft::log::encode_log_batch) |
+//!
+//! A request that is lost on a silent connection would block all later ones. So if a connection or a
+//! response takes longer than [`request_timeout_ms`](crate::kraft::ReplicaConfig::request_timeout_ms),
+//! close the connection, and pass [`Response::Failed`](crate::kraft::message::Response::Failed).
+//!
+//! `kafka-metadata-quorum` also needs `DescribeCluster`, which is not in [`served_versions`]. Add it
+//! to your `ApiVersions` response, and respond with the cluster id, the leader and the voters. The
+//! tool times out after a response without a leader, so return `LEADER_NOT_AVAILABLE` in that case.
 //!
 //! | API | versions |
 //! | --- | --- |

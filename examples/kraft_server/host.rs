@@ -1,0 +1,456 @@
+//! The host of a `Replica`. It executes the replica's effects on a [`Disk`] and the state machine,
+//! and leaves the messages in its outputs. `docs/modules/kraft.md` explains each step.
+
+use super::state_machine::StateMachine;
+use bytes::Bytes;
+use kafka_coordination::kraft::format::{Address, DynamicVoter};
+use kafka_coordination::kraft::log::{
+    ControlRecord, OffsetAndEpoch, SnapshotHeader, SnapshotReader, decode_log_batches,
+    encode_data_batch, encode_log_batch, encode_snapshot_footer, encode_snapshot_header,
+};
+use kafka_coordination::kraft::message::{LogBatch, Node, RemoveVoter, Request};
+use kafka_coordination::kraft::voters::{
+    DirectoryId, KRaftVersion, ListenerName, VoterNode, VoterSet,
+};
+use kafka_coordination::kraft::{
+    ChangeError, Correlation, Discard, ElectionState, Persist, QuorumConfig, Recovery, Replica,
+    ReplicaConfig, ReplicaEffect, Reply, Storage,
+};
+use kafka_coordination::{Clock, Monotonic, Random, RequestId, Timestamp};
+use std::collections::BTreeMap;
+use std::io;
+
+pub(crate) type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
+
+pub(crate) const LISTENER: &str = "CONTROLLER";
+/// A download is kept in memory.
+const MAX_DOWNLOAD_BYTES: usize = 1 << 30;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Settings {
+    /// The least number of records between two snapshots.
+    pub(crate) records_per_snapshot: u32,
+    /// How long a command waits for others, with which it shares a batch and a sync.
+    pub(crate) append_linger_ms: u32,
+}
+
+/// Whose disk this is.
+#[derive(Clone, Debug)]
+pub(crate) struct Identity {
+    pub(crate) cluster_id: String,
+    pub(crate) node: DynamicVoter,
+}
+
+/// The storage of one node. Apart from `append`, each change is durable when its call returns.
+pub(crate) trait Disk {
+    fn identity(&self) -> io::Result<Option<Identity>>;
+    fn store_identity(&mut self, identity: &Identity) -> io::Result<()>;
+
+    fn election(&self) -> io::Result<Option<ElectionState>>;
+    /// Replaces the election state atomically. `ElectionState::to_file` gives its bytes.
+    fn store_election(&mut self, persist: &Persist) -> io::Result<()>;
+
+    /// The node may have acknowledged all records below this offset.
+    fn synced_end_offset(&self) -> io::Result<i64>;
+    /// Replaces that offset atomically.
+    fn store_synced_end_offset(&mut self, offset: i64) -> io::Result<()>;
+
+    /// Whole batches, from the first one that has an offset at or above `from`: at least one, and
+    /// more while they fit into 1 MiB. The result is empty at the end of the log, which is before
+    /// its first torn or damaged batch.
+    fn read_log(&self, from: i64) -> io::Result<Bytes>;
+    fn append(&mut self, batch: &LogBatch, bytes: &[u8]) -> io::Result<()>;
+    fn sync_log(&mut self) -> io::Result<()>;
+    /// Deletes all that is after the end of the log, and then the batches that have an offset at or
+    /// above `end_offset`, the last one first.
+    fn truncate_log(&mut self, end_offset: i64) -> io::Result<()>;
+    /// Deletes the batches that end below `offset`, in any order. Those in a file with later
+    /// batches may stay.
+    fn delete_log_before(&mut self, offset: i64) -> io::Result<()>;
+
+    /// The id and the size of each snapshot.
+    fn snapshots(&self) -> BTreeMap<OffsetAndEpoch, u64>;
+    /// At most `length` bytes of a snapshot, from `position` on.
+    fn read_snapshot(&self, id: OffsetAndEpoch, position: u64, length: usize) -> io::Result<Bytes>;
+    /// Stores a snapshot atomically, as by a rename.
+    fn store_snapshot(&mut self, id: OffsetAndEpoch, bytes: &[u8]) -> io::Result<()>;
+    fn delete_snapshots_before(&mut self, id: OffsetAndEpoch) -> io::Result<()>;
+}
+
+/// What a node sends.
+#[derive(Debug)]
+pub(crate) enum Output {
+    /// A request for the node at this address.
+    Send(Correlation, Node, Request),
+    /// The reply to a request of the quorum, and the bytes that were read for it.
+    Reply(RequestId, Reply, Bytes),
+    Outcome(RequestId, Outcome),
+}
+
+/// What has become of a client's command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// The command is committed, and this is the response of the state machine.
+    Applied(Bytes),
+    /// Nothing was written. The client retries, at the leader.
+    Rejected,
+    /// The command may still be applied, so a retry can apply it twice.
+    Unknown,
+}
+
+/// One node. Pass an input to it or to its replica, and then call `execute_effects`. After an error,
+/// drop the node, and start a new one on the same disk.
+pub(crate) struct Host<D, R> {
+    pub(crate) replica: Replica,
+    /// It can lag behind the quorum, also on a leader that is cut off.
+    pub(crate) state: StateMachine,
+    /// The messages to send, in order.
+    pub(crate) outputs: Vec<Output>,
+    pub(crate) disk: D,
+    pub(crate) random: R,
+    settings: Settings,
+    /// The end offset and the epoch of the last batch in `state`.
+    applied: OffsetAndEpoch,
+    /// The epoch that this node leads, once `state` has all records of earlier epochs.
+    leader_epoch: Option<i32>,
+    /// The open commands, by the offset and the epoch of their record.
+    commands: BTreeMap<OffsetAndEpoch, RequestId>,
+    /// The snapshot that is being downloaded.
+    download: Vec<u8>,
+}
+
+/// Gives a new disk its identity. A node that has lost its disk gets a new one, and is then no voter.
+pub(crate) fn format(
+    disk: &mut impl Disk,
+    (cluster_id, node_id): (&str, i32),
+    address: Address,
+    random: &mut impl Random,
+) -> Result<DynamicVoter> {
+    if disk.identity()?.is_some() || disk.election()?.is_some() {
+        return Err("the disk is formatted already".into());
+    }
+    let node = DynamicVoter::new(node_id, address.host, address.port, DirectoryId::random(random))?;
+    disk.store_synced_end_offset(0)?;
+    disk.store_identity(&Identity { cluster_id: cluster_id.into(), node: node.clone() })?;
+    Ok(node)
+}
+
+/// Stores the bootstrap checkpoint. Each first voter gets the same one, and no later node gets any.
+pub(crate) fn bootstrap(disk: &mut impl Disk, voters: VoterSet, now: Timestamp) -> Result<()> {
+    let node = disk.identity()?.ok_or("the disk is not formatted")?.node;
+    if !voters.is_voter(&voter_node(&node).key) {
+        return Err(format!("this node, {node}, is not among the first voters").into());
+    }
+    if disk.election()?.is_some() {
+        return Err("the node has run before".into());
+    }
+    let header = SnapshotHeader {
+        last_contained_log_timestamp: now,
+        kraft_version: KRaftVersion::V1,
+        voters: Some(voters),
+    };
+    let id = OffsetAndEpoch::BOOTSTRAP;
+    Ok(disk.store_snapshot(id, &encode_snapshot(id, &header, &[], now)?)?)
+}
+
+pub(crate) fn voter_node(node: &DynamicVoter) -> VoterNode {
+    node.to_voter_node(&ListenerName::new(LISTENER))
+}
+
+impl<D: Disk, R: Random> Host<D, R> {
+    /// Starts a node, for the first time or after a crash. `nodes` has the address of each node.
+    pub(crate) fn start(
+        settings: Settings,
+        nodes: &[Address],
+        mut disk: D,
+        mut random: R,
+        clock: &impl Clock,
+    ) -> Result<Self> {
+        let Identity { cluster_id, node } = disk.identity()?.ok_or("the disk is not formatted")?;
+        let VoterNode { endpoints, supported_versions, .. } = voter_node(&node);
+        let quorum = QuorumConfig {
+            local_id: Some(node.node_id()),
+            local_directory_id: node.directory_id(),
+            local_endpoints: endpoints,
+            supported_versions,
+            election_timeout_ms: 1_000,
+            fetch_timeout_ms: 2_000,
+        };
+        let mut config = ReplicaConfig::new(quorum, cluster_id, ListenerName::new(LISTENER));
+        let nodes = (2..).zip(nodes.iter().cloned());
+        config.bootstrap =
+            nodes.map(|(id, Address { host, port })| Node { id: -id, host, port }).collect();
+        config.append_linger_ms = settings.append_linger_ms;
+        config.validate()?;
+
+        let (storage, obsolete) = recover(&disk).map_err(|error| {
+            format!("{error}. If the disk is damaged, format a new one and add it as a new voter")
+        })?;
+        let end_offset = storage.log.end_offset();
+        discard(&mut disk, obsolete)?;
+        disk.truncate_log(end_offset)?;
+        sync(&mut disk, end_offset)?;
+        let replica = Replica::start(config, storage, &mut random, clock.monotonic())?;
+
+        let mut host = Self {
+            replica,
+            state: StateMachine::default(),
+            outputs: Vec::new(),
+            disk,
+            random,
+            settings,
+            applied: OffsetAndEpoch::BOOTSTRAP,
+            leader_epoch: None,
+            commands: BTreeMap::new(),
+            download: Vec::new(),
+        };
+        host.replica.handle_timeout(&mut host.random, clock.monotonic());
+        host.execute_effects(clock)?;
+        Ok(host)
+    }
+
+    /// Appends a client's command. An [`Output::Outcome`] with this id follows.
+    pub(crate) fn submit(&mut self, id: RequestId, command: Bytes, now: Monotonic) {
+        if let Some(record) = self.append(command, now) {
+            self.commands.insert(record, id);
+        } else {
+            self.outputs.push(Output::Outcome(id, Outcome::Rejected));
+        }
+    }
+
+    fn append(&mut self, command: Bytes, now: Monotonic) -> Option<OffsetAndEpoch> {
+        let epoch = self.leader_epoch?;
+        let offset = self.replica.prepare_append(epoch, vec![command], now).ok()?;
+        self.replica.schedule_append(now).ok()?;
+        Some(OffsetAndEpoch::new(offset, epoch))
+    }
+
+    /// A leader that crashes while it removes itself can block all elections. So it resigns, and the
+    /// operator retries at its successor. Each removal has to come through here.
+    pub(crate) fn remove_voter(&mut self, id: RequestId, remove: &RemoveVoter<'_>, now: Monotonic) {
+        let config = self.replica.config();
+        let is_local = Some(remove.voter) == config.quorum.local_key()
+            && remove.cluster_id.is_none_or(|cluster_id| *cluster_id == *config.cluster_id);
+        if is_local && self.replica.control_log().voters().len() > 1 {
+            let _was_no_leader = self.replica.resign(self.replica.epoch(), now);
+            let reply = Reply::VoterChange { result: Err(ChangeError::NotLeader), leader: None };
+            self.outputs.push(Output::Reply(id, reply, Bytes::new()));
+        } else {
+            self.replica.handle_remove_voter(id, remove, &mut self.random, now);
+        }
+    }
+
+    /// Afterwards, send the outputs, and set a timer to the replica's `next_deadline`.
+    pub(crate) fn execute_effects(&mut self, clock: &impl Clock) -> Result<()> {
+        while let Some(effect) = self.replica.poll_effect() {
+            self.execute(effect, clock)?;
+        }
+        if let Some(fatal) = self.replica.fatal() {
+            return Err((*fatal).into());
+        }
+        self.make_snapshot_if_due(clock.timestamp())
+    }
+
+    fn execute(&mut self, effect: ReplicaEffect, clock: &impl Clock) -> Result<()> {
+        match effect {
+            ReplicaEffect::Persist(persist) => self.disk.store_election(&persist)?,
+            ReplicaEffect::Send { correlation, to, request } => {
+                self.outputs.push(Output::Send(correlation, to, request));
+            }
+            ReplicaEffect::Reply { request, reply } => self.reply(request, reply)?,
+            ReplicaEffect::Append(batch) => {
+                let mut bytes = Vec::new();
+                encode_log_batch(&batch, clock.timestamp(), &mut bytes)?;
+                self.disk.append(&batch, &bytes)?;
+            }
+            ReplicaEffect::Flush { end_offset } => {
+                sync(&mut self.disk, end_offset)?;
+                self.replica.flushed(end_offset, &mut self.random, clock.monotonic());
+            }
+            ReplicaEffect::Truncate { end_offset } => {
+                // Only whole batches are deleted, so the log can end earlier.
+                let deleted = read_batches(&self.disk, end_offset)?;
+                let end_offset = deleted.first().map_or(end_offset, |first| first.base_offset);
+                lower_synced_end_offset(&mut self.disk, end_offset)?;
+                self.disk.truncate_log(end_offset)?;
+                self.replica.truncated(end_offset, &mut self.random, clock.monotonic());
+            }
+            ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => self.download.clear(),
+            ReplicaEffect::WriteSnapshot(bytes) => {
+                if self.download.len() + bytes.len() > MAX_DOWNLOAD_BYTES {
+                    return Err("the leader's snapshot is larger than `MAX_DOWNLOAD_BYTES`".into());
+                }
+                self.download.extend_from_slice(&bytes);
+            }
+            ReplicaEffect::InstallSnapshot(id) => {
+                let bytes = std::mem::take(&mut self.download);
+                // This also checks the whole snapshot: a corrupt one must not replace the log.
+                let records = control_records(&bytes)?;
+                // Once it is stored, the snapshot replaces the log, which may be longer.
+                lower_synced_end_offset(&mut self.disk, id.offset)?;
+                self.disk.store_snapshot(id, &bytes)?;
+                discard(&mut self.disk, Discard::WholeLog(id))?;
+                sync(&mut self.disk, id.offset)?;
+                self.replica.snapshot_installed(id, records, &mut self.random, clock.monotonic());
+            }
+            ReplicaEffect::LoadSnapshot(id) => {
+                self.state = load_snapshot(&self.disk, id)?;
+                self.applied = id;
+                self.replica.applied(id.offset, &mut self.random, clock.monotonic());
+            }
+            ReplicaEffect::Deliver { from, to } => {
+                self.deliver(from, to)?;
+                self.replica.applied(to, &mut self.random, clock.monotonic());
+            }
+            ReplicaEffect::LeaderChanged { leader_id, epoch } => {
+                let is_local = leader_id == self.replica.config().quorum.local_id;
+                self.leader_epoch = is_local.then_some(epoch);
+                for id in std::mem::take(&mut self.commands).into_values() {
+                    self.outputs.push(Output::Outcome(id, Outcome::Unknown));
+                }
+            }
+            ReplicaEffect::StartEpoch { .. } | ReplicaEffect::HighWatermark(_) => {}
+            effect => return Err(format!("this host does not execute {effect:?}").into()),
+        }
+        Ok(())
+    }
+
+    fn reply(&mut self, id: RequestId, reply: Reply) -> Result<()> {
+        let mut bytes = Bytes::new();
+        if let Some(read) = reply.records_to_read() {
+            bytes = self.disk.read_log(read.from)?;
+        }
+        if let Some(read) = reply.snapshot_to_read() {
+            let length = read.length.min(1 << 20);
+            bytes = self.disk.read_snapshot(read.snapshot, read.position.try_into()?, length)?;
+        }
+        self.outputs.push(Output::Reply(id, reply, bytes));
+        Ok(())
+    }
+
+    fn deliver(&mut self, mut from: i64, to: i64) -> Result<()> {
+        while from < to {
+            let batches = read_batches(&self.disk, from)?;
+            if batches.first().is_none_or(|first| first.base_offset != from) {
+                return Err(format!("the log has no batch at offset {from}").into());
+            }
+            for batch in batches.iter().take_while(|batch| batch.base_offset < to) {
+                self.apply(batch)?;
+                from = batch.last_offset + 1;
+                self.applied = OffsetAndEpoch::new(from, batch.epoch);
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, batch: &LogBatch) -> Result<()> {
+        for (offset, command) in (batch.base_offset..).zip(batch.values()?) {
+            let response = self.state.apply(&command);
+            // The epoch tells an own record from one of another leader at the same offset.
+            if let Some(id) = self.commands.remove(&OffsetAndEpoch::new(offset, batch.epoch)) {
+                self.outputs.push(Output::Outcome(id, Outcome::Applied(response)));
+            }
+        }
+        Ok(())
+    }
+
+    fn make_snapshot_if_due(&mut self, now: Timestamp) -> Result<()> {
+        let previous = self.replica.log().latest_snapshot().unwrap_or(OffsetAndEpoch::BOOTSTRAP);
+        let id = self.applied;
+        let is_due = id.offset - previous.offset >= self.settings.records_per_snapshot.into();
+        if !is_due || !self.replica.may_make_snapshot(id) {
+            return Ok(());
+        }
+        let header = self.replica.control_log().snapshot_header(id.offset, now)?;
+        let records = self.state.snapshot();
+        self.disk.store_snapshot(id, &encode_snapshot(id, &header, &records, now)?)?;
+        self.replica.snapshot_made(id);
+        // The log stays from the previous snapshot on, for followers that are slightly behind.
+        if self.replica.delete_before(previous) {
+            discard(&mut self.disk, Discard::Before(previous))?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads all that is stored. It changes nothing, so a damaged disk stays as it is.
+fn recover(disk: &impl Disk) -> Result<(Storage, Discard)> {
+    let mut recovery = Recovery::new(VoterSet::empty());
+    for id in disk.snapshots().into_keys() {
+        let records = control_records(&disk.read_snapshot(id, 0, usize::MAX)?);
+        recovery.add_snapshot(id, records.map_err(|error| format!("snapshot {id}: {error}"))?)?;
+    }
+    let mut offset = 0;
+    while let batches @ [.., last] = &read_batches(disk, offset)?[..] {
+        batches.iter().try_for_each(|batch| recovery.add_batch(batch))?;
+        offset = last.last_offset + 1;
+    }
+    let (storage, obsolete) = recovery.finish(disk.election()?);
+    // The node would vote as if it still had its records, or vote twice in one epoch.
+    let (end, synced) = (storage.log.end_offset(), disk.synced_end_offset()?);
+    if end < synced {
+        return Err(format!("the log ends at offset {end}, but was synced up to {synced}").into());
+    }
+    if end > 0 && storage.election.is_none() {
+        return Err("the election state is lost".into());
+    }
+    Ok((storage, obsolete))
+}
+
+/// Call it before the replica may acknowledge the records below `end_offset`.
+fn sync(disk: &mut impl Disk, end_offset: i64) -> io::Result<()> {
+    disk.sync_log()?;
+    disk.store_synced_end_offset(end_offset)
+}
+
+/// Call it before the log gets shorter. After a crash, that would otherwise look like damage.
+fn lower_synced_end_offset(disk: &mut impl Disk, end_offset: i64) -> io::Result<()> {
+    disk.store_synced_end_offset(disk.synced_end_offset()?.min(end_offset))
+}
+
+fn discard(disk: &mut impl Disk, obsolete: Discard) -> io::Result<()> {
+    let (log_start_offset, snapshot) = match obsolete {
+        Discard::Nothing => return Ok(()),
+        Discard::Before(snapshot) => (snapshot.offset, snapshot),
+        Discard::WholeLog(snapshot) => (i64::MAX, snapshot),
+    };
+    disk.delete_log_before(log_start_offset)?;
+    disk.delete_snapshots_before(snapshot)
+}
+
+fn read_batches(disk: &impl Disk, from: i64) -> Result<Vec<LogBatch>> {
+    Ok(decode_log_batches(&disk.read_log(from)?).collect::<Result<_, _>>()?)
+}
+
+fn control_records(snapshot: &[u8]) -> Result<Vec<ControlRecord>> {
+    Ok(SnapshotReader::open(snapshot)?.control_records()?)
+}
+
+fn load_snapshot(disk: &impl Disk, id: OffsetAndEpoch) -> Result<StateMachine> {
+    // `kafka-storage format` writes records into this checkpoint, which were never committed.
+    if id == OffsetAndEpoch::BOOTSTRAP {
+        return Ok(StateMachine::default());
+    }
+    let mut records = Vec::new();
+    for batch in decode_log_batches(&disk.read_snapshot(id, 0, usize::MAX)?) {
+        records.extend(batch?.values()?);
+    }
+    StateMachine::restore(&records)
+}
+
+/// A snapshot is a header with the voters, the state as data batches, and a footer.
+pub(crate) fn encode_snapshot(
+    id: OffsetAndEpoch,
+    header: &SnapshotHeader,
+    records: &[Bytes],
+    now: Timestamp,
+) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let mut offset = encode_snapshot_header(header, id.epoch, now, &mut bytes)?;
+    for chunk in records.chunks(1_000) {
+        encode_data_batch(offset, id.epoch, now, chunk, &mut bytes)?;
+        offset += i64::try_from(chunk.len())?;
+    }
+    encode_snapshot_footer(offset, id.epoch, now, &mut bytes)?;
+    Ok(bytes)
+}

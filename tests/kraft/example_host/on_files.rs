@@ -1,0 +1,196 @@
+//! The example's disk on files: against the disk in memory, and with torn and damaged files.
+
+use super::example::simulation::SETTINGS;
+use super::example::simulation::disk::MemoryDisk;
+use super::files::FileDisk;
+use super::host::{Disk, Host, Result, Settings, bootstrap, format, voter_node};
+use crate::choices::Choices;
+use crate::seed::seed;
+use bytes::Bytes;
+use kafka_coordination::kraft::log::{decode_log_batches, encode_data_batch};
+use kafka_coordination::kraft::message::LogBatch;
+use kafka_coordination::kraft::voters::VoterSet;
+use kafka_coordination::{Clock, ManualClock, RequestId, SeededRandom, Timestamp};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const NOW: Timestamp = Timestamp::from_millis(0);
+const FIRST_SEGMENT: &str = "00000000000000000000.log";
+const TOPIC_COUNT: usize = 3;
+
+struct Directory(PathBuf);
+
+impl Directory {
+    fn new(name: &str) -> Self {
+        let name = format!("kraft-server-{}-{name}", std::process::id());
+        let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+        fs::create_dir_all(&path).unwrap();
+        Self(path)
+    }
+
+    fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
+        let paths = fs::read_dir(&self.0).unwrap().map(|entry| entry.unwrap().path());
+        paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
+    }
+
+    fn restore(&self, files: &BTreeMap<PathBuf, Vec<u8>>) {
+        fs::remove_dir_all(&self.0).unwrap();
+        fs::create_dir(&self.0).unwrap();
+        for (path, bytes) in files {
+            fs::write(path, bytes).unwrap();
+        }
+    }
+
+    /// Starts the only voter, creates topics, and returns the number of its topics.
+    fn run(&self, names: impl IntoIterator<Item = usize>) -> Result<usize> {
+        let (disk, mut clock) = (FileDisk::open(&self.0)?, ManualClock::new(NOW));
+        let settings = Settings { records_per_snapshot: 5, ..SETTINGS };
+        let mut host =
+            Host::start(settings, &["a:1".parse()?], disk, SeededRandom::new(0), &clock)?;
+        for name in names {
+            host.submit(RequestId(0), format!("create {name}").into(), clock.monotonic());
+            clock.advance(100);
+            host.replica.handle_timeout(&mut host.random, clock.monotonic());
+            host.execute_effects(&clock)?;
+        }
+        Ok(host.state.topics.len())
+    }
+
+    /// The voter has a snapshot, and a topic after it.
+    fn with_topics(name: &str) -> Result<Self> {
+        let directory = Self::new(name);
+        let mut disk = FileDisk::open(&directory.0)?;
+        let node = format(&mut disk, ("c", 1), "a:1".parse()?, &mut SeededRandom::new(0))?;
+        bootstrap(&mut disk, VoterSet::new([voter_node(&node)]), NOW)?;
+        drop(disk);
+        assert_eq!(directory.run(0..TOPIC_COUNT)?, TOPIC_COUNT);
+        Ok(directory)
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        fs::remove_dir_all(&self.0).unwrap();
+    }
+}
+
+fn batches(disk: &impl Disk, mut from: i64) -> Result<Vec<LogBatch>> {
+    let mut all = Vec::new();
+    loop {
+        let bytes = disk.read_log(from)?;
+        let read = decode_log_batches(&bytes).collect::<Result<Vec<_>, _>>()?;
+        let Some(last) = read.last() else { return Ok(all) };
+        from = last.last_offset + 1;
+        all.extend(read);
+    }
+}
+
+#[test]
+fn the_log_on_files_is_that_in_memory() -> Result<()> {
+    let seed = seed();
+    let (directory, mut choices) = (Directory::new("model"), Choices::new(seed));
+    let (mut files, mut memory) = (FileDisk::open(&directory.0)?, MemoryDisk::new(seed));
+    // The base offset of each batch, and the end offset.
+    let mut offsets = vec![0];
+    for step in 0..40 {
+        // A segment is full after two of the large batches.
+        let sizes: &[usize] = if step % 10 == 0 { &[2 << 20; 5] } else { &[1, 300_000] };
+        for &size in sizes {
+            let value = vec![step; size];
+            let mut bytes = Vec::new();
+            encode_data_batch(offsets[offsets.len() - 1], 1, NOW, [&value; 2], &mut bytes)?;
+            let bytes = Bytes::from(bytes);
+            let batch = decode_log_batches(&bytes).next().unwrap()?;
+            files.append(&batch, &bytes)?;
+            memory.append(&batch, &bytes)?;
+            offsets.push(batch.last_offset + 1);
+        }
+        let index = choices.below(offsets.len());
+        match choices.below(3) {
+            0 => {
+                files.truncate_log(offsets[index])?;
+                memory.truncate_log(offsets[index])?;
+                offsets.truncate(index + 1);
+            }
+            1 => {
+                files.delete_log_before(offsets[index])?;
+                memory.delete_log_before(offsets[index])?;
+                offsets.drain(..index);
+            }
+            _ => {
+                drop(files);
+                files = FileDisk::open(&directory.0)?;
+            }
+        }
+        let from = choices.pick(&offsets) + choices.pick(&[0, 1]);
+        assert!(batches(&files, from)? == batches(&memory, from)?, "the seed {seed}");
+        let read = files.read_log(from)?;
+        assert!(read.len() <= 1 << 20 || decode_log_batches(&read).count() == 1);
+    }
+    files.delete_log_before(i64::MAX)?;
+    assert_eq!(directory.files().len(), 0);
+    Ok(())
+}
+
+#[test]
+fn a_torn_write_is_cut_off() -> Result<()> {
+    let directory = Directory::with_topics("torn")?;
+    let intact = directory.files();
+    let end_offset = FileDisk::open(&directory.0)?.synced_end_offset()?;
+    let mut batch = Vec::new();
+    encode_data_batch(end_offset, 1, NOW, ["create torn"], &mut batch)?;
+    for tail in [&batch[..5], &batch[..batch.len() - 1], &[0; 100], &[0xff; 100]] {
+        let mut files = intact.clone();
+        files.get_mut(&directory.0.join(FIRST_SEGMENT)).unwrap().extend(tail);
+        directory.restore(&files);
+        assert_eq!(directory.run([TOPIC_COUNT])?, TOPIC_COUNT + 1);
+        assert_eq!(directory.run([])?, TOPIC_COUNT + 1);
+    }
+    Ok(())
+}
+
+/// Each file is deleted, and is cut or changed at random places.
+#[test]
+fn a_damaged_node_has_all_its_topics_or_refuses_to_start_and_changes_nothing() -> Result<()> {
+    let directory = Directory::with_topics("damaged")?;
+    let intact = directory.files();
+    let mut choices = Choices::new(seed());
+    // The directory id has no checksum, but a node with another one is no voter.
+    let is_identity = |path: &PathBuf| path.ends_with("identity");
+    for (path, bytes) in &intact {
+        let mut damaged = vec![None];
+        for _ in 0..20 {
+            let (mut changed, index) = (bytes.clone(), choices.below(bytes.len()));
+            changed[index] ^= if is_identity(path) { 0x80 } else { 1 << choices.below(8) };
+            damaged.extend([Some(changed), Some(bytes[..index].to_vec())]);
+        }
+        for content in damaged {
+            let mut files = intact.clone();
+            files.remove(path);
+            files.extend(content.clone().map(|content| (path.clone(), content)));
+            directory.restore(&files);
+            match directory.run([]) {
+                Ok(count) => assert_eq!(count, TOPIC_COUNT, "{path:?} is {content:?}"),
+                Err(error) => assert!(directory.files() == files, "{path:?}: {error}"),
+            }
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_directory_is_used_by_one_node_and_formatted_once() -> Result<()> {
+    let directory = Directory::with_topics("used")?;
+    let mut disk = FileDisk::open(&directory.0)?;
+    let refusal = directory.run([]).unwrap_err().to_string();
+    assert!(refusal.contains("another process may use it"), "{refusal}");
+    assert!(format(&mut disk, ("c", 1), "a:1".parse()?, &mut SeededRandom::new(0)).is_err());
+    let node = voter_node(&disk.identity()?.unwrap().node);
+    for (voters, why) in [(vec![], "is not among the first voters"), (vec![node], "has run before")]
+    {
+        let refusal = bootstrap(&mut disk, VoterSet::new(voters), NOW).unwrap_err().to_string();
+        assert!(refusal.contains(why), "{refusal}");
+    }
+    Ok(())
+}

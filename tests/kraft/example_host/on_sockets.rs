@@ -1,0 +1,47 @@
+//! The example's connections, with peers that are silent, slow or wrong.
+
+use super::connection::Connection;
+use kafka_coordination::kraft::format::Address;
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// The error of a connection to a peer that does this, and that then waits until it is closed.
+fn failure(timeout: Duration, peer: fn(&TcpStream)) -> Box<dyn std::error::Error + Send + Sync> {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = Address { host: "127.0.0.1".into(), port: listener.local_addr().unwrap().port() };
+    thread::spawn(move || {
+        let (mut socket, _) = listener.accept()?;
+        peer(&socket);
+        socket.set_read_timeout(Some(Duration::from_secs(20)))?;
+        socket.read_to_end(&mut Vec::new())
+    });
+    let start = Instant::now();
+    let error = Connection::open(&address, start + timeout).err().unwrap();
+    assert!(start.elapsed() < timeout + Duration::from_secs(10), "{error}");
+    error
+}
+
+#[test]
+fn a_silent_or_slow_peer_times_out() {
+    let trickle = |mut socket: &TcpStream| {
+        let bytes = [0, 0, 2, 0].into_iter().chain([0; 512]);
+        for _ in bytes.map_while(|byte| socket.write_all(&[byte]).ok()) {
+            thread::sleep(Duration::from_millis(50));
+        }
+    };
+    for peer in [|_: &TcpStream| {}, trickle] {
+        let error = failure(Duration::from_millis(300), peer).downcast::<io::Error>().unwrap();
+        assert!([io::ErrorKind::TimedOut, io::ErrorKind::WouldBlock].contains(&error.kind()));
+    }
+}
+
+#[test]
+fn a_response_that_is_too_large_or_for_another_request_is_refused() {
+    let timeout = Duration::from_secs(15);
+    let error = failure(timeout, |mut socket| socket.write_all(&[0xff; 4]).unwrap());
+    assert_eq!(error.to_string(), "a frame of 4294967295 bytes is larger than 16777216");
+    let error = failure(timeout, |mut socket| socket.write_all(&[0, 0, 0, 4, 0, 0, 0, 7]).unwrap());
+    assert_eq!(error.to_string(), "the response to request 7, not to 0");
+}
