@@ -19,7 +19,8 @@ use std::num::NonZeroU32;
 const CLUSTER_ID: &str = "cluster";
 /// Node 1 listens on port 9091, and so on.
 const BASE_PORT: u16 = 9090;
-pub(crate) const SETTINGS: Settings = Settings { records_per_snapshot: 10, append_linger_ms: 25 };
+pub(crate) const SETTINGS: Settings =
+    Settings { records_per_snapshot: 10, snapshot_retention_ms: 500, append_linger_ms: 25 };
 
 pub(crate) fn run() -> Result<()> {
     let mut quorum = Quorum::new(3, &[1, 2], SETTINGS, 0)?;
@@ -47,6 +48,7 @@ pub(crate) fn run() -> Result<()> {
     quorum.show(0, "the next one creates 24 topics")?;
     quorum.node(first)?.is_cut_off = false;
     quorum.show(3_000, "the first one fetches a snapshot")?;
+    assert_eq!(quorum.installed_snapshot_count, 1);
 
     (1..=3).try_for_each(|id| quorum.crash(id))?;
     quorum.show(0, "all nodes lose their power")?;
@@ -122,6 +124,7 @@ pub(crate) struct Quorum {
     pub(crate) nodes: BTreeMap<i32, Node>,
     pub(crate) outcomes: BTreeMap<RequestId, Outcome>,
     pub(crate) voter_changes: BTreeMap<RequestId, Result<(), ChangeError>>,
+    pub(crate) installed_snapshot_count: usize,
     /// The longest time that a message takes.
     pub(crate) max_delay_ms: u32,
     pub(crate) clock: ManualClock,
@@ -150,6 +153,7 @@ impl Quorum {
             nodes: BTreeMap::new(),
             outcomes: BTreeMap::new(),
             voter_changes: BTreeMap::new(),
+            installed_snapshot_count: 0,
             max_delay_ms: 5,
             clock: ManualClock::new(Timestamp::from_millis(0)),
             settings,
@@ -250,7 +254,11 @@ impl Quorum {
             }
             return Ok(());
         };
+        let is_chunk = matches!(input, Input::Response(_, Response::FetchSnapshot(_)));
+        let log_end = host.replica.log().end();
         let result = handle(host, input, &self.clock);
+        self.installed_snapshot_count +=
+            usize::from(is_chunk && host.replica.log().end() != log_end);
         // What a node has sent before its crash still arrives.
         self.send_outputs(id)?;
         result.or_else(|error| self.handle_failure(id, &*error))

@@ -30,6 +30,9 @@ const MAX_DOWNLOAD_BYTES: usize = 1 << 30;
 pub(crate) struct Settings {
     /// The least number of records between two snapshots.
     pub(crate) records_per_snapshot: u32,
+    /// How long a snapshot and the log after it stay once there is a newer one. A download that takes
+    /// longer can start again for ever.
+    pub(crate) snapshot_retention_ms: u32,
     /// How long a command waits for others, with which it shares a batch and a sync.
     pub(crate) append_linger_ms: u32,
 }
@@ -117,6 +120,8 @@ pub(crate) struct Host<D, R> {
     commands: BTreeMap<OffsetAndEpoch, RequestId>,
     /// The snapshot that is being downloaded.
     download: Vec<u8>,
+    /// When to delete what is older than this snapshot.
+    next_deletion: Option<(Monotonic, OffsetAndEpoch)>,
 }
 
 /// Gives a new disk its identity. A node that has lost its disk gets a new one, and is then no voter.
@@ -203,6 +208,7 @@ impl<D: Disk, R: Random> Host<D, R> {
             leader_epoch: None,
             commands: BTreeMap::new(),
             download: Vec::new(),
+            next_deletion: None,
         };
         host.replica.handle_timeout(&mut host.random, clock.monotonic());
         host.execute_effects(clock)?;
@@ -248,7 +254,8 @@ impl<D: Disk, R: Random> Host<D, R> {
         if let Some(fatal) = self.replica.fatal() {
             return Err((*fatal).into());
         }
-        self.make_snapshot_if_due(clock.timestamp())
+        self.delete_old_records_if_due(clock.monotonic())?;
+        self.make_snapshot_if_due(clock)
     }
 
     fn execute(&mut self, effect: ReplicaEffect, clock: &impl Clock) -> Result<()> {
@@ -354,20 +361,28 @@ impl<D: Disk, R: Random> Host<D, R> {
         Ok(())
     }
 
-    fn make_snapshot_if_due(&mut self, now: Timestamp) -> Result<()> {
+    fn make_snapshot_if_due(&mut self, clock: &impl Clock) -> Result<()> {
         let previous = self.replica.log().latest_snapshot().unwrap_or(OffsetAndEpoch::BOOTSTRAP);
-        let id = self.applied;
+        let (id, now) = (self.applied, clock.timestamp());
         let is_due = id.offset - previous.offset >= self.settings.records_per_snapshot.into();
-        if !is_due || !self.replica.may_make_snapshot(id) {
+        // Each snapshot is the whole state, so none is added while an older one awaits its deletion.
+        if !is_due || self.next_deletion.is_some() || !self.replica.may_make_snapshot(id) {
             return Ok(());
         }
         let header = self.replica.control_log().snapshot_header(id.offset, now)?;
         let records = self.state.snapshot();
         self.disk.store_snapshot(id, &encode_snapshot(id, &header, &records, now)?)?;
         self.replica.snapshot_made(id);
-        // The log stays from the previous snapshot on, for followers that are slightly behind.
-        if self.replica.delete_before(previous) {
-            discard(&mut self.disk, Discard::Before(previous))?;
+        let retention_ms = self.settings.snapshot_retention_ms.into();
+        self.next_deletion = Some((clock.monotonic().saturating_add(retention_ms), id));
+        Ok(())
+    }
+
+    fn delete_old_records_if_due(&mut self, now: Monotonic) -> io::Result<()> {
+        if let Some((_, id)) = self.next_deletion.take_if(|(time, _)| *time <= now)
+            && self.replica.delete_before(id)
+        {
+            discard(&mut self.disk, Discard::Before(id))?;
         }
         Ok(())
     }

@@ -39,7 +39,7 @@ const USAGE: &str = "the arguments are one of:
   send NODES WORD...                              prints the response to this command
   add-voter NODES VOTER
   remove-voter NODES VOTER
-A SETTING is records_per_snapshot or append_linger_ms.";
+A SETTING is records_per_snapshot, snapshot_retention_ms or append_linger_ms.";
 
 fn main() -> ExitCode {
     // The crate names each mistake of its host in this log, with the field `host_must`.
@@ -97,10 +97,15 @@ fn parse_nodes(nodes: &str) -> Result<Vec<Address>> {
 }
 
 fn parse_settings(words: &[&str]) -> Result<Settings> {
-    let mut settings = Settings { records_per_snapshot: 10_000, append_linger_ms: 25 };
+    let mut settings = Settings {
+        records_per_snapshot: 10_000,
+        snapshot_retention_ms: 300_000,
+        append_linger_ms: 25,
+    };
     for word in words {
         match word.split_once('=') {
             Some(("records_per_snapshot", count)) => settings.records_per_snapshot = parse(count)?,
+            Some(("snapshot_retention_ms", ms)) => settings.snapshot_retention_ms = parse(ms)?,
             Some(("append_linger_ms", ms)) => settings.append_linger_ms = parse(ms)?,
             _ => return Err(USAGE.into()),
         }

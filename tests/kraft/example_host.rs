@@ -200,6 +200,7 @@ impl Run {
         self.count("a change of the voters", changes.count());
         let unknown = self.quorum.outcomes.values().filter(|it| **it == Outcome::Unknown);
         self.count("an unknown outcome", unknown.count());
+        self.count("an installed snapshot", self.quorum.installed_snapshot_count);
         Ok(())
     }
 
@@ -257,7 +258,13 @@ fn no_acknowledged_write_is_lost() {
     let coverage = coverage.borrow();
     println!("{coverage:#?}");
     if seeds.count() >= 40 {
-        let others = ["a lost disk", "a change of the voters", "an unknown outcome", "a read"];
+        let others = [
+            "a lost disk",
+            "a change of the voters",
+            "an unknown outcome",
+            "a read",
+            "an installed snapshot",
+        ];
         for what in FAILURES.map(|(step, _)| step).iter().chain(&others) {
             assert!(coverage.get(what) > Some(&0), "no run has {what}");
         }
@@ -267,6 +274,29 @@ fn no_acknowledged_write_is_lost() {
 #[test]
 fn the_story_of_the_example_runs() {
     without_host_mistakes(example::simulation::run).unwrap();
+}
+
+/// The leader could make a snapshot each second, and a download takes about eight.
+#[test]
+fn a_slow_download_ends_only_within_the_retention_of_its_snapshot() -> Result<()> {
+    for (snapshot_retention_ms, is_installed) in [(1_000, false), (20_000, true)] {
+        let mut quorum = Quorum::new(2, &[1], Settings { snapshot_retention_ms, ..SETTINGS }, 0)?;
+        quorum.node(2)?.is_cut_off = true;
+        for second in 0..45 {
+            quorum.max_delay_ms = 5;
+            for index in 0..10 {
+                let size = if second == 1 { 800_000 } else { 0 };
+                let command = format!("create {index}{}", "x".repeat(size));
+                quorum.request(1, |id| Input::Command(id, command.into()));
+            }
+            quorum.max_delay_ms = 900;
+            quorum.node(2)?.is_cut_off = second < 25;
+            quorum.advance(1_000)?;
+            assert!(quorum.nodes[&1].disk.snapshots().len() <= 2);
+        }
+        assert_eq!(quorum.installed_snapshot_count > 0, is_installed);
+    }
+    Ok(())
 }
 
 /// `kafka-storage format` writes such records.
