@@ -135,7 +135,10 @@
 //!    [`group::GroupCoordinator`], [`transaction`], [`topology`]). A coordinator's response to a
 //!    request with a [`RequestId`] is always an effect, even an immediate error.
 //!
-//! A call that is rejected changes nothing. No input from a peer, a file or metadata causes a panic
+//! A call that is rejected changes nothing, with two exceptions: `ProducerStates::check_order`
+//! remembers a batch that it holds back, and a push that gets `PushError::Busy` can start a backoff.
+//!
+//! No input from a peer, a file or metadata causes a panic
 //! or an overflow, or takes memory without a bound. Fetch sessions take up to 12 times the bytes of
 //! the requests that list their partitions; [`fetch::CacheConfig::with_cached_bytes_max`] limits
 //! them in bytes. A consumer group takes about 100 bytes for each partition of its topics, however
@@ -264,6 +267,5 @@ struct WholeBrokerGuide;
 #[doc = include_str!("../docs/one-module.md")]
 #[doc = include_str!("../docs/modules/producer.md")]
 #[doc = include_str!("../docs/modules/fetch.md")]
-#[doc = include_str!("../docs/modules/group.md")]
 #[doc = include_str!("../docs/modules/topology.md")]
 struct OneModuleGuide;

@@ -293,6 +293,19 @@ fn the_guides_show_the_code_that_the_tests_run() {
         let hosts: BTreeSet<String> = hosts.map(|(_, code)| code).collect();
         assert_eq!(BTreeSet::from_iter(blocks(module)), hosts, "{module}");
     }
+    // These guides show parts of an example, with less indentation.
+    for (module, example) in [("group", "stored_groups"), ("kraft", "kraft_server")] {
+        let (blocks, files) = (blocks(module), rust_files(&root.join("examples").join(example)));
+        assert!(!blocks.is_empty(), "{module}");
+        for block in blocks {
+            let shown: Vec<&str> = block.lines().map(str::trim_start).collect();
+            let is_shown_from = |code: &str| {
+                let lines: Vec<&str> = code.lines().map(str::trim_start).collect();
+                lines.windows(shown.len()).any(|it| it == shown)
+            };
+            assert!(files.iter().any(|(_, code)| is_shown_from(code)), "{module}: {block}");
+        }
+    }
 }
 
 #[test]
