@@ -71,6 +71,8 @@ pub struct Follower {
 impl Follower {
     /// The period of the update-voter timer, as a multiple of the fetch timeout. Once per period, a
     /// follower checks whether it must send `UpdateRaftVoter`.
+    ///
+    /// Deviation: it is 1 in Kafka 4.4, and 2 in its trunk.
     pub(in crate::kraft) const UPDATE_VOTER_PERIOD_MULTIPLIER: i64 = 2;
 
     /// The leader's id.

@@ -135,7 +135,9 @@ impl Replica {
     }
 
     /// Handles an `UpdateRaftVoter`. Responds at once if it is rejected, else when the voter has
-    /// responded to `ApiVersions`, as in the Kafka release after 4.4 (KAFKA-20661).
+    /// responded to `ApiVersions`.
+    ///
+    /// Deviation: Kafka 4.4 does not probe the voter. Its trunk does (KAFKA-20661).
     pub fn handle_update_voter(
         &mut self,
         id: RequestId,
