@@ -22,6 +22,7 @@ from mixed import mixed
 from observer import observer
 from process import Died, kill_all
 from programs import Missing, build, limit
+from removed import removed
 from report import Report
 from turns import Turns, add_turn_option
 from upgraded import upgraded, upgraded_alone
@@ -94,6 +95,9 @@ def main():
     run_scenario(upgraded, KafkaController, 2, static, kind)
     run_scenario(upgraded_alone, alone, 3, static)
     run_scenario(observer, KafkaController, 3, bootstrap)
+    # A removed controller of Kafka's starts no election, so that quorum would stay without a leader.
+    if not options.kafka:
+        run_scenario(removed, KafkaController, 3, bootstrap, kind)
     report.close()
     return 1 if report.failed else 0
 
