@@ -20,6 +20,9 @@ use std::path::Path;
 /// The file that some versions of Kafka write when they format a node, instead of a log directory.
 const LEGACY_BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 
+/// The file in which Kafka lists the start offset of each epoch.
+const LEADER_EPOCH_FILE: &str = "leader-epoch-checkpoint";
+
 /// The recovered disk, and the replica's initial state.
 #[derive(Debug)]
 pub(crate) struct Recovered {
@@ -99,6 +102,9 @@ impl Disk {
         // The last process may have ended between a rename and the fsync of its directory.
         disk::sync(root)?;
         let log = log.map_or_else(|| Log::create(root, 0), Ok)?;
+        // This node does not update the file, and Kafka would trust it and make followers truncate
+        // committed records. Kafka builds a missing one from the log.
+        disk::remove(&directory.join(LEADER_EPOCH_FILE))?;
         disk::sync(&directory)?;
         snapshots.delete_partial_files()?;
         let truncated_bytes = log.repair()?;

@@ -330,6 +330,17 @@ fn a_log_with_a_missing_prefix_is_rejected() {
     assert!(dir.files().contains(&"00000000000000000000.log".to_owned()), "nothing is deleted");
 }
 
+/// Kafka trusts that file, although this node may have truncated an epoch that it lists.
+#[test]
+fn kafkas_file_of_epochs_is_deleted_at_the_start() {
+    let dir = TempDir::new("epochs");
+    append(&mut dir.open().unwrap().disk, 1, 2);
+    let epochs = dir.file("leader-epoch-checkpoint");
+    fs::write(&epochs, "0\n2\n1 0\n2 6\n").unwrap();
+    assert_eq!(dir.open().unwrap().storage.log.end_offset(), 6);
+    assert!(!epochs.exists());
+}
+
 #[test]
 fn another_nodes_directory_is_rejected() {
     let dir = TempDir::new("other");
