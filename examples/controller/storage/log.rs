@@ -80,15 +80,14 @@ impl Log {
     ) -> io::Result<Option<Self>> {
         let directory = &root.join(METADATA_LOG_DIR);
         let names = disk::names(directory)?;
-        let mut segments: Vec<_> = names.iter().filter_map(|name| segment_offset(name)).collect();
-        segments.sort_unstable();
-        let Some(start_offset) = segments.pop() else { return Ok(None) };
+        let segments = names.iter().filter_map(|name| segment_offset(name));
+        let Some(start_offset) = segments.max() else { return Ok(None) };
         if !may_start_at(start_offset) {
-            let reason = if segments.is_empty() {
-                format!("nothing has the records before {start_offset}")
-            } else {
-                format!("a log of several segments, which is not understood: {start_offset} is one")
-            };
+            let reason = format!(
+                "the last segment starts at {start_offset}, where no snapshot ends. Either files \
+                 are lost, or Kafka has rolled this log and only Kafka can run on it. Let this node \
+                 join the quorum with an empty directory, and remove its former self from the voters"
+            );
             return Err(disk::corrupt_file_error(directory, reason));
         }
         let mut log = Self::create(root, start_offset)?;

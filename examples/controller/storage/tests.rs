@@ -330,6 +330,16 @@ fn a_log_with_a_missing_prefix_is_rejected() {
     assert!(dir.files().contains(&"00000000000000000000.log".to_owned()), "nothing is deleted");
 }
 
+#[test]
+fn a_log_of_several_segments_is_rejected_with_what_to_do() {
+    let dir = TempDir::new("segments");
+    append(&mut dir.open().unwrap().disk, 1, 2);
+    fs::write(dir.file("00000000000000000006.log"), batch(6, 1, 3)).unwrap();
+    dir.assert_refused();
+    let error = dir.open().unwrap_err().to_string();
+    assert!(error.contains("join the quorum with an empty directory"), "{error}");
+}
+
 /// Kafka trusts that file, although this node may have truncated an epoch that it lists.
 #[test]
 fn kafkas_file_of_epochs_is_deleted_at_the_start() {
