@@ -35,7 +35,8 @@ impl Replica {
             }
             InjectedBug::IgnoresQueuedRecords => pending = PendingChange::No,
             // The checks below do not know which voters have fetched.
-            InjectedBug::IgnoresUnavailableVoters | InjectedBug::None => {}
+            InjectedBug::IgnoresUnavailableVoters => {}
+            _ => panic!("{bug:?} is no bug of a voter change"),
         }
         let current_voters = voter_set(voters);
         let situation =

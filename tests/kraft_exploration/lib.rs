@@ -1,8 +1,8 @@
 //! Bounded model checking of a quorum whose voters change.
 //!
 //! Every state that elections, fetches, voter changes, timeouts and crashes can reach is visited,
-//! and the invariants are checked in each. `Leader` and `VoterChanges` are the crate's own; logs,
-//! votes and fetches are modelled.
+//! and the invariants are checked in each. `Leader`, `VoterChanges` and the `Replica` that counts a
+//! candidate's votes are the crate's own; logs, the granting of votes, and fetches are modelled.
 //!
 //! The bounds limit the replicas, the epochs that elections may start, and the voter changes that
 //! leaders accept. This makes the state space finite: a log has at most an initial record, one
@@ -18,6 +18,7 @@
     reason = "a test program, which fails by panicking"
 )]
 
+mod elections;
 mod fixtures;
 mod injected_bugs;
 mod model;
@@ -43,7 +44,7 @@ fn explore(bounds: Bounds, min_states: usize) {
     assert!(states >= min_states, "{states} of {min_states} states");
 }
 
-/// Returns the names of the invariants that are violated first when leaders omit a rule.
+/// Returns the names of the invariants that are violated first when replicas omit a rule.
 fn violated_invariants(bounds: Bounds) -> BTreeSet<&'static str> {
     let checker = bounds.checker().threads(1).finish_when(HasDiscoveries::AnyFailures);
     let checker = checker.spawn_bfs().join();
@@ -55,25 +56,25 @@ fn violated_invariants(bounds: Bounds) -> BTreeSet<&'static str> {
 #[test]
 fn five_replicas_three_changes_and_a_concurrent_election() {
     let bug = InjectedBug::None;
-    explore(Bounds { replicas: 5, voters: 3, max_epoch: 2, voter_changes: 3, bug }, 137_220);
+    explore(Bounds { replicas: 5, voters: 3, max_epoch: 2, voter_changes: 3, bug }, 153_592);
 }
 
 #[test]
 fn five_replicas_two_changes_and_two_concurrent_elections() {
     let bug = InjectedBug::None;
-    explore(Bounds { replicas: 5, voters: 3, max_epoch: 3, voter_changes: 2, bug }, 98_643);
+    explore(Bounds { replicas: 5, voters: 3, max_epoch: 3, voter_changes: 2, bug }, 105_181);
 }
 
 #[test]
 fn four_voters_two_changes_and_two_concurrent_elections() {
     let bug = InjectedBug::None;
-    explore(Bounds { replicas: 4, voters: 4, max_epoch: 3, voter_changes: 2, bug }, 32_078);
+    explore(Bounds { replicas: 4, voters: 4, max_epoch: 3, voter_changes: 2, bug }, 41_519);
 }
 
 #[test]
 fn three_replicas_three_changes_and_two_concurrent_elections() {
     let bug = InjectedBug::None;
-    explore(Bounds { replicas: 3, voters: 3, max_epoch: 3, voter_changes: 3, bug }, 10_557);
+    explore(Bounds { replicas: 3, voters: 3, max_epoch: 3, voter_changes: 3, bug }, 12_730);
 }
 
 /// The bug in Raft's original description of single-server membership changes.
@@ -109,4 +110,21 @@ fn a_leader_that_ignores_unavailable_voters_is_found() {
     let violated =
         violated_invariants(Bounds { replicas: 3, voters: 3, max_epoch: 1, voter_changes: 1, bug });
     assert!(violated.contains("a majority of the new voters is alive"), "{violated:?}");
+}
+
+#[test]
+fn a_removed_voter_that_counts_its_own_vote_is_found() {
+    let bug = InjectedBug::RemovedVoterCountsOwnVote;
+    let violated =
+        violated_invariants(Bounds { replicas: 4, voters: 4, max_epoch: 2, voter_changes: 1, bug });
+    assert!(violated.contains("an epoch has one leader"), "{violated:?}");
+}
+
+/// Kafka's voters have this bug.
+#[test]
+fn a_removed_voter_that_starts_no_election_is_found() {
+    let bug = InjectedBug::RemovedVoterStartsNoElection;
+    let violated =
+        violated_invariants(Bounds { replicas: 4, voters: 4, max_epoch: 2, voter_changes: 1, bug });
+    assert!(violated.contains("a running majority can elect a leader"), "{violated:?}");
 }

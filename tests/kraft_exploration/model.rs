@@ -1,11 +1,12 @@
 //! The model of a quorum and its actions: elections, fetches, voter changes and crashes.
 
-use crate::fixtures::{REPLICAS, voter_set};
+use crate::elections::electing_sets;
+use crate::fixtures::REPLICAS;
 use crate::replica::{Log, Replica, VoterChange};
 use stateright::{Model, Property};
 use std::hash::{Hash, Hasher};
 
-/// The bounds of the model, and the safety rule that its leaders omit, if any.
+/// The bounds of the model, and the rule that its replicas omit, if any.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     /// The number of replicas, at most five.
@@ -19,7 +20,7 @@ pub(crate) struct Bounds {
     pub(crate) bug: InjectedBug,
 }
 
-/// A safety rule that leaders omit, to verify that the model checker finds the violation.
+/// A rule that replicas omit, to verify that the model checker finds the violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InjectedBug {
     None,
@@ -31,6 +32,10 @@ pub(crate) enum InjectedBug {
     IgnoresQueuedRecords,
     /// A leader changes voters regardless of which of them have fetched from it.
     IgnoresUnavailableVoters,
+    /// A removed voter counts its own vote towards a majority of the latest voters.
+    RemovedVoterCountsOwnVote,
+    /// A voter starts no election once its log has its removal.
+    RemovedVoterStartsNoElection,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -46,8 +51,8 @@ pub(crate) struct Quorum {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
-    /// The voters in the bit mask `granting` elect a candidate. A leader among them has crashed or
-    /// resigns, and loses its leader state but not its log.
+    /// The replicas in the bit mask `granting` elect the candidate among them. A leader among them
+    /// has crashed or resigns, and loses its leader state but not its log.
     Elect { candidate: usize, granting: u8 },
     /// A replica fetches all records that it lacks, and the leader learns its new end offset.
     Fetch { replica: usize, leader: usize },
@@ -106,9 +111,9 @@ impl Model for Bounds {
             }
             let (_, voters) = replica.voters();
             for other in (0..self.replicas).filter(|&other| other != leader) {
-                // A replica that is a voter neither in its own log nor in the leader's also
-                // fetches, but its progress does not count, so the model omits those fetches.
-                if (voters | state.replicas[other].voters().1) >> other & 1 == 1 {
+                // A replica that is in no voter set of either log also fetches, but its progress does
+                // not count and it starts no election, so the model omits those fetches.
+                if (replica.all_voters() | state.replicas[other].all_voters()) >> other & 1 == 1 {
                     actions.push(Action::Fetch { replica: other, leader });
                 }
             }
@@ -164,37 +169,49 @@ impl Model for Bounds {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        crate::properties::all()
+        let mut properties = crate::properties::all();
+        // A removal is truncated only after a third election.
+        if self.max_epoch >= 3 {
+            properties.push(crate::properties::removal_is_truncated());
+        }
+        properties
     }
 }
 
 impl Bounds {
     /// Adds an `Elect` action for every minimal majority that may elect `candidate`.
     fn add_election_actions(&self, state: &Quorum, candidate: usize, actions: &mut Vec<Action>) {
-        let replica = &state.replicas[candidate];
-        let (_, voters) = replica.voters();
-        if voters >> candidate & 1 == 0 {
-            return;
-        }
-        let majority = voter_set(voters).majority();
-        for granting in 0..1_u8 << self.replicas {
-            let is_minimal = granting.count_ones() as usize == majority;
-            let is_valid_subset = granting & !voters == 0 && granting >> candidate & 1 == 1;
-            if !is_minimal || !is_valid_subset {
-                continue;
-            }
-            let grants = |id: usize| state.replicas[id].is_no_more_up_to_date_than(&replica.log);
-            if next_epoch(state, granting) <= self.max_epoch && ids_in_mask(granting).all(grants) {
+        for granting in self.majorities_for(state, candidate) {
+            if next_epoch(state, granting) <= self.max_epoch {
                 actions.push(Action::Elect { candidate, granting });
             }
         }
+    }
+
+    /// The minimal majorities that would elect `candidate`, each together with the candidate.
+    pub(crate) fn majorities_for(&self, state: &Quorum, candidate: usize) -> Vec<u8> {
+        let replica = &state.replicas[candidate];
+        let is_voter = replica.voters().1 >> candidate & 1 == 1;
+        if !is_voter && self.bug == InjectedBug::RemovedVoterStartsNoElection {
+            return Vec::new();
+        }
+        let mut sets = electing_sets(candidate, &replica.log);
+        if !is_voter && self.bug == InjectedBug::RemovedVoterCountsOwnVote {
+            let without_one = |&set: &u8| ids_in_mask(set).map(move |id| set ^ 1 << id);
+            sets = sets.iter().flat_map(without_one).collect();
+        }
+        let grants = |id: usize| state.replicas[id].is_no_more_up_to_date_than(&replica.log);
+        let granted = sets.into_iter().filter(|set| ids_in_mask(*set).all(grants));
+        granted.map(|set| set | 1 << candidate).collect()
     }
 
     /// Makes a leader start a voter change. Returns whether the leader accepts it.
     fn start_voter_change(&self, state: &mut Quorum, leader: usize, change: VoterChange) -> bool {
         let replica = &mut state.replicas[leader];
         match self.bug {
-            InjectedBug::None => replica.start_voter_change(change),
+            InjectedBug::None
+            | InjectedBug::RemovedVoterCountsOwnVote
+            | InjectedBug::RemovedVoterStartsNoElection => replica.start_voter_change(change),
             _ => replica.change_with_bug(self.bug, change, &state.committed),
         }
     }

@@ -39,6 +39,19 @@ pub(crate) fn all() -> Vec<Property<Bounds>> {
             };
             bounds.bug != InjectedBug::None || removable_voters(state).all(removes)
         }),
+        Property::<Bounds>::always("a running majority can elect a leader", |bounds, state| {
+            !matches!(bounds.bug, InjectedBug::None | InjectedBug::RemovedVoterStartsNoElection)
+                || each_majority_elects(bounds, state)
+        }),
+        Property::<Bounds>::sometimes(
+            "a removed voter is elected, commits and resigns",
+            |_, state| {
+                state.leaders().any(|(id, replica)| {
+                    let leader = &replica.leader_state.as_ref().unwrap().leader;
+                    is_elected_after_removal(id, replica) && leader.is_resignation_requested()
+                })
+            },
+        ),
         Property::<Bounds>::sometimes("a leader may remove a voter that is down", |_, state| {
             removable_voters(state).next().is_some()
         }),
@@ -70,6 +83,42 @@ pub(crate) fn all() -> Vec<Property<Bounds>> {
             state.leaders().count() > 1
         }),
     ]
+}
+
+pub(crate) fn removal_is_truncated() -> Property<Bounds> {
+    Property::<Bounds>::sometimes(
+        "an elected removed voter must truncate its removal",
+        |_, state| {
+            state.leaders().any(|(id, removed)| {
+                let removal = usize::try_from(removed.voters().0).unwrap();
+                let replaced = state.committed.get(removal);
+                is_elected_after_removal(id, removed)
+                    && replaced.is_some_and(|record| *record != removed.log[removal])
+            })
+        },
+    )
+}
+
+fn is_elected_after_removal(id: usize, replica: &Replica) -> bool {
+    let (offset, voters) = replica.voters();
+    let leader = &replica.leader_state.as_ref().unwrap().leader;
+    voters >> id & 1 == 0 && offset < leader.epoch_start_offset()
+}
+
+/// Whether any replicas can elect one of them, if each is or was a voter by its own log, and they are
+/// a majority of the latest voters of each of these logs.
+fn each_majority_elects(bounds: &Bounds, state: &Quorum) -> bool {
+    let majorities: Vec<_> =
+        (0..bounds.replicas).flat_map(|id| bounds.majorities_for(state, id)).collect();
+    (1..1_u8 << bounds.replicas).all(|running| {
+        let is_majority_for = |id: usize| {
+            let (replica, (_, voters)) = (&state.replicas[id], state.replicas[id].voters());
+            2 * (running & voters).count_ones() > voters.count_ones()
+                && replica.all_voters() >> id & 1 == 1
+        };
+        majorities.iter().any(|majority| majority & !running == 0)
+            || !ids_in_mask(running).all(is_majority_for)
+    })
 }
 
 /// Whether a replica has not fetched in the epoch of `leader`. The clock stands still, so the others

@@ -65,6 +65,11 @@ impl Replica {
         (i64::try_from(index).unwrap(), self.log[index].voters.unwrap())
     }
 
+    /// The replicas that are in any voter set of the log.
+    pub(crate) fn all_voters(&self) -> u8 {
+        self.log.iter().filter_map(|entry| entry.voters).fold(0, |all, voters| all | voters)
+    }
+
     /// Whether the candidate's log is at least as up to date as this replica's, which a vote
     /// requires.
     pub(crate) fn is_no_more_up_to_date_than(&self, candidate: &Log) -> bool {
@@ -80,7 +85,8 @@ impl Replica {
             local: voter(id),
             epoch: i32::from(epoch),
             epoch_start_offset: self.end_offset(),
-            voters: voter_set(voters),
+            // `Leader::new` takes only a voter. The append below gives it the log's voters.
+            voters: voter_set(voters | 1 << id),
             kraft_version: KRaftVersion::V1,
             granting_voters: Vec::new(),
             fetch_timeout_ms: 1,
