@@ -105,6 +105,9 @@ pub struct ReplicaConfig {
     /// default.
     pub retry_backoff_ms: u32,
     /// `controller.quorum.request.timeout.ms`: 2,000 by default.
+    ///
+    /// A lost request is repeated only after this time. If the transport loses messages, lower it to
+    /// a little more than `fetch_max_wait_ms` plus a round trip, such as 750.
     pub request_timeout_ms: u32,
     /// `controller.quorum.election.backoff.max.ms`: the maximum backoff before a voter starts an
     /// election after its leader has resigned. 1,000 by default.

@@ -115,7 +115,8 @@ pub enum Reply {
 ///
 /// - A `Send` or a `Reply`, once the bytes of the reply are read.
 /// - A `Flush`. Report flushes in their order, and all of them before you execute a `Truncate` or an
-///   `InstallSnapshot`. You may have polled that effect already.
+///   `InstallSnapshot`. You may have polled that effect already. A leader whose flush hangs can stay
+///   in office without commits, so give a flush a deadline, after which it has failed.
 /// - A `Deliver` or a `LoadSnapshot`, once its bytes are read. The state machine must get these and
 ///   `LeaderChanged` in their order.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -407,6 +407,7 @@ impl QuorumState {
             local_id: local_key.id,
             leader_id: self.state.leader_id(),
             leader_endpoints: self.state.leader_endpoints().cloned().unwrap_or_default(),
+            had_live_leader: matches!(&self.state, EpochState::Follower(it) if it.has_live_leader()),
             voted_key: self.state.voted_key(),
             tally: VoteTally::with_own_vote(log.voters, local_key.id),
             high_watermark: self.state.high_watermark(),
@@ -565,10 +566,7 @@ impl EpochState {
             Self::Leader(_) => false,
             // A follower rejects pre-votes if it has fetched from its leader, and the leader has
             // not resigned (KAFKA-20895).
-            Self::Follower(state) => {
-                let has_live_leader = state.has_fetched_from_leader && !state.has_leader_resigned;
-                is_pre_vote && is_log_up_to_date && !has_live_leader
-            }
+            Self::Follower(state) => is_pre_vote && is_log_up_to_date && !state.has_live_leader(),
             Self::Candidate(_) | Self::Resigned(_) => is_pre_vote && is_log_up_to_date,
             Self::Unattached(_) | Self::Prospective(_) if is_pre_vote => is_log_up_to_date,
             Self::Unattached(_) | Self::Prospective(_) => {

@@ -15,7 +15,7 @@ use kafka_coordination::kraft::inside::EpochState;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex, OffsetAndEpoch};
 use kafka_coordination::kraft::message::Node;
 use kafka_coordination::kraft::voters::{KRaftVersion, ListenerName, SupportedVersions, VoterSet};
-use kafka_coordination::kraft::{QuorumConfig, ReplicaConfig, Storage};
+use kafka_coordination::kraft::{Persist, QuorumConfig, ReplicaConfig, ReplicaRole, Storage};
 use kafka_coordination::{Monotonic, Random};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
@@ -171,6 +171,7 @@ fn run_step(
         _ => None,
     };
     let deadline = host.poll(&mut random);
+    let was_prospective = host.replica.role() == ReplicaRole::Prospective;
     match step.string("op")? {
         "poll" | "append" => {}
         "request" => messages::request(step, host, &mut random)?,
@@ -178,6 +179,14 @@ fn run_step(
         op => return Err(format!("unknown op {op}")),
     }
     host.execute_effects(&mut random);
+
+    if was_prospective && !pins::has_diverged() && is_rejection_by_leader(step, host)? {
+        let state = expected("state", step, expect_fixed).or(expected_state.state.as_ref());
+        let kafka_waits = state.is_some_and(|state| state["name"] == "Prospective");
+        if kafka_waits && host.replica.role() == ReplicaRole::Follower {
+            pins::report_divergence("the leader's rejection ends a pre-vote round");
+        }
+    }
 
     if pins::has_diverged() || deviates && expect_fixed.is_none() {
         for field in ["sent", "responses", "leader_changes", "writes", "persisted", "state"] {
@@ -228,6 +237,32 @@ fn acts_on_uncommitted_removal(host: &Host, next_state: Option<&Value>) -> bool 
         && (has_fetch_timed_out || next_state.is_some_and(|state| state["name"] == "Unattached"))
 }
 
+/// Whether the step is a `Vote` response of the known leader, and no grant.
+fn is_rejection_by_leader(step: &Fields<'_>, host: &Host) -> Result<bool, String> {
+    if step.string("op")? != "response" || step.string("api")? != "VOTE" {
+        return Ok(false);
+    }
+    let (responder, _) = host.sent_request(step.integer("to")?)?;
+    let granted = &step.value("data")?["topics"][0]["partitions"][0]["vote_granted"];
+    Ok(host.replica.leader_id() == Some(responder) && *granted == false)
+}
+
+fn persisted_value(persist: &Persist) -> Value {
+    let election = &persist.election;
+    json!({
+        "epoch": election.epoch(),
+        "leader_id": election.leader_id(),
+        "voted_key": election.voted_key().as_ref().map(key_value),
+        "data_version": persist.version.quorum_state_version(),
+    })
+}
+
+/// Whether Kafka has persisted the epoch, the leader and the vote that the host has stored already.
+fn is_stored(persisted: &Value, host: &Host) -> bool {
+    let stored = host.stored.as_ref().map(persisted_value).unwrap_or_default();
+    ["epoch", "leader_id", "voted_key"].iter().all(|field| persisted[field] == stored[field])
+}
+
 /// Checks `deadline`, the milliseconds until the replica's next deadline after the step's timers
 /// have run, against the latest wake-up that the vector allows.
 fn check_deadline<'a>(
@@ -256,6 +291,8 @@ fn check_deadline<'a>(
 struct ExpectedState {
     state: Option<Value>,
     log: Option<Value>,
+    /// The log end offset, if the replica has won an election and written nothing since.
+    empty_epoch_start: Option<i64>,
 }
 
 impl ExpectedState {
@@ -289,19 +326,18 @@ impl ExpectedState {
         check_eq("leader_changes", &list("leader_changes"), &outputs.leader_changes)?;
         check_eq("unused random values", &0, &random.0.len())?;
         // Kafka persists every state. The replica persists only the last of consecutive states.
-        let writes = expected_field("writes").map_or(Ok(0), integer::<usize>)?;
+        let mut writes = expected_field("writes").map_or(Ok(0), integer::<usize>)?;
+        let mut expected_persisted = expected_field("persisted");
+        if outputs.persisted.is_empty() && expected_persisted.is_some_and(|it| is_stored(it, host))
+        {
+            pins::report_deviation("an unchanged election state is not persisted");
+            writes = 0;
+            expected_persisted = None;
+        }
         check_eq("writes", &writes.min(1), &outputs.persisted.len().min(1))?;
         check_eq("writes no more often", &true, &(outputs.persisted.len() <= writes))?;
-        let persisted = outputs.persisted.last().map(|persist| {
-            let election = &persist.election;
-            json!({
-                "epoch": election.epoch(),
-                "leader_id": election.leader_id(),
-                "voted_key": election.voted_key().as_ref().map(key_value),
-                "data_version": persist.version.quorum_state_version(),
-            })
-        });
-        check_eq("persisted", &expected_field("persisted"), &persisted.as_ref())?;
+        let persisted = outputs.persisted.last().map(persisted_value);
+        check_eq("persisted", &expected_persisted, &persisted.as_ref())?;
         if let Some(state) = expected_field("state") {
             self.state = Some(normalised(state));
         }
@@ -310,6 +346,16 @@ impl ExpectedState {
         check_eq("state", self.state.get_or_insert_with(|| actual.clone()), &actual)?;
         if let Some(log) = expected_field("log") {
             self.log = Some(log.clone());
+        }
+        // Kafka's log ends in a leader's epoch before that has a batch.
+        let epoch_start = actual["epoch_start_offset"].as_i64().or(self.empty_epoch_start);
+        self.empty_epoch_start = epoch_start.filter(|start| *start == host.end_offset());
+        if let Some(log) = self.log.as_mut().filter(|_| self.empty_epoch_start.is_some()) {
+            let is_leader = replica.role() == ReplicaRole::Leader;
+            log["last_fetched_epoch"] = json!(host.last_epoch());
+            // Kafka's former leader goes on to fetch and to vote with that epoch.
+            let report = if is_leader { pins::report_deviation } else { pins::report_divergence };
+            report("an epoch starts with its first batch");
         }
         let actual = json!({
             "end_offset": replica.log().end_offset(),

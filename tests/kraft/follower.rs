@@ -243,7 +243,7 @@ fn each_response_makes_progress_or_backs_off_the_connection() {
         ("committed", ok(empty_fetch_response(Some(10))), 2_000, from_leader(10)),
         ("diverging", ok(diverging(7, 4)), 2_000, from_leader(7)),
         ("gap", ok(fetched_records(vec![batch(11, 12, 5)], 10)), 2_000, bootstrap),
-        ("existing snapshot", ok(snapshot(0, 0)), 2_000, from_leader(10)),
+        ("existing snapshot", ok(snapshot(0, 0)), REMAINING_MS, bootstrap),
         ("snapshot without epoch", ok(snapshot(50, -1)), REMAINING_MS, bootstrap),
         ("snapshot without offset", ok(snapshot(-1, 5)), REMAINING_MS, bootstrap),
         ("unknown epoch", failed(ErrorCode::UnknownLeaderEpoch), REMAINING_MS, bootstrap),

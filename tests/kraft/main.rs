@@ -3,7 +3,7 @@
 //!
 //! | Subject | Modules |
 //! |---|---|
-//! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `follower`, `peer_requests`, `snapshots`, `state_machine`, `invalid_messages`, `epoch_limit`, `stale_results`, `auto_join_and_update`, `zero_timeouts`, `monitoring` |
+//! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `follower`, `peer_requests`, `snapshots`, `state_machine`, `invalid_messages`, `epoch_limit`, `stale_results`, `stalls`, `auto_join_and_update`, `zero_timeouts`, `monitoring` |
 //! | a host that leaves out a call, or makes a wrong one; a peer that responds with any error | `mistakes`, `wrong_calls`, `peer_errors` |
 //! | the calls that spare a host its own code; the example host through crashes | `recovery`, `requests`, `example_host` |
 //! | one leader | `leadership`, `appends`, `fetches`, `administration`, `replica_changes`, `resignation` |
@@ -77,6 +77,7 @@ mod resignation;
 mod seed;
 mod snapshots;
 mod stale_results;
+mod stalls;
 mod startup;
 mod state_machine;
 mod updating_voters;

@@ -245,14 +245,14 @@ fn a_chunk_that_arrives_after_the_fetch_timeout_is_ignored() {
     );
 }
 
-/// testFollowerDoesNotRequestLeaderBootstrapSnapshot.
+/// testFollowerDoesNotRequestLeaderBootstrapSnapshot. Kafka asks the leader again without a backoff.
 #[test]
 fn an_existing_snapshot_is_not_fetched() {
     let mut host = Host::follower();
     let bootstrap = Some(OffsetAndEpoch::BOOTSTRAP);
     host.fetch(2, FetchedRecords { snapshot: bootstrap, ..empty_fetch_response(None) });
     let (_, to, request) = next_request(&mut host);
-    assert!(matches!(request, Request::Fetch(_)) && to == 2, "{request:?}");
+    assert!(matches!(request, Request::Fetch(_)) && to < 0, "{request:?} to {to}");
 }
 
 /// The snapshot at the log start offset already covers the committed records before it.

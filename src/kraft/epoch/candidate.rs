@@ -128,6 +128,9 @@ pub struct Prospective {
     pub(in crate::kraft) local_id: i32,
     pub(in crate::kraft) leader_id: Option<i32>,
     pub(in crate::kraft) leader_endpoints: Endpoints,
+    /// Whether the replica has fetched from the leader in its previous state, and the leader has not
+    /// resigned.
+    pub(in crate::kraft) had_live_leader: bool,
     pub(in crate::kraft) voted_key: Option<ReplicaKey>,
     pub(in crate::kraft) tally: VoteTally,
     pub(in crate::kraft) high_watermark: Option<i64>,

@@ -95,6 +95,11 @@ impl Follower {
         self.has_fetched_from_leader
     }
 
+    /// Whether the leader has responded to a fetch, and has not resigned.
+    pub(in crate::kraft) const fn has_live_leader(&self) -> bool {
+        self.has_fetched_from_leader && !self.has_leader_resigned
+    }
+
     /// Records a successful fetch from the leader: the fetch timeout restarts, and the follower
     /// rejects pre-votes from now on.
     pub fn fetch_succeeded(&mut self, now: Monotonic) {

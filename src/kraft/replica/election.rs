@@ -5,7 +5,7 @@ use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
 use crate::events::debug;
 use crate::kraft::effect::Reply;
-use crate::kraft::epoch::{EpochState, ReplicaRole, VoterAnswer};
+use crate::kraft::epoch::{EpochState, VoterAnswer};
 use crate::kraft::log::LogVoters;
 use crate::kraft::message::{Answer, Request, RequestHeader, VoteRequest};
 use crate::kraft::quorum::Entered;
@@ -117,8 +117,11 @@ impl Replica {
     }
 
     /// Runs the steps that follow every transition. The election state is persisted first.
+    ///
+    /// `Deviation:` Kafka also persists an election state that has not changed. If that write outlasts
+    /// the fetch timeout, the voter asks for pre-votes, follows again, writes again, and never fetches.
     pub(super) fn on_transition(&mut self, entered: Entered, context: &Context<'_>) {
-        if let Some(persist) = entered.persist {
+        if let Some(persist) = entered.persist.filter(|it| it.election != entered.left.election()) {
             self.persist(persist);
         }
         let state = self.quorum.state();
@@ -127,7 +130,8 @@ impl Replica {
         if let EpochState::Leader(leader) = &entered.left {
             self.end_leadership(leader, context.now);
         }
-        if self.role() != ReplicaRole::Follower {
+        // An epoch has one leader. The next one may have other bytes under the same snapshot id.
+        if self.epoch() != entered.left.epoch() {
             self.discard_snapshot_download();
         }
         self.next_poll = Some(context.now);
@@ -211,9 +215,21 @@ impl Replica {
         // The response is ignored if the replica no longer requests votes, or if the voter was
         // removed.
         match self.quorum.state_mut().record_vote(voter, granted) {
+            Ok(_) if !granted && self.is_recent_leader(voter) => self.on_pre_vote_lost(context),
             Ok(_) => self.count_votes(context),
             Err(_) => Ok(()),
         }
+    }
+
+    /// Whether this is a prospective replica that has fetched from `voter` until its fetch timeout,
+    /// and knows of no resignation.
+    ///
+    /// `Deviation:` that leader's rejection ends the pre-vote round. Kafka also waits for the voters
+    /// that are down, so with a bare majority one lost fetch outlasts check-quorum. If no fetch
+    /// succeeds afterwards either, the next round is a full one, and can replace the leader.
+    fn is_recent_leader(&self, voter: i32) -> bool {
+        let EpochState::Prospective(state) = self.quorum.state() else { return false };
+        state.had_live_leader && state.leader_id == Some(voter)
     }
 
     /// Advances to candidate or leader if a majority has granted its vote. Ends a pre-vote round in

@@ -76,10 +76,14 @@ impl Replica {
                 let backoff_ms = replica.config.quorum.local_key().map_or(0, |local| {
                     end_quorum_backoff_ms(local, candidates, replica.config.election_backoff_max_ms)
                 });
-                let follower = replica.follower_mut();
-                if let Some(follower) = follower.filter(|it| it.leader_id() == *leader_id) {
-                    follower.on_leader_resigned(backoff_ms, now);
-                    replica.next_poll = Some(now);
+                // The request is valid, so it comes from the known leader.
+                match replica.quorum.state_mut() {
+                    EpochState::Follower(follower) => {
+                        follower.on_leader_resigned(backoff_ms, now);
+                        replica.next_poll = Some(now);
+                    }
+                    EpochState::Prospective(state) => state.had_live_leader = false,
+                    _ => {}
                 }
             }
             let response = replica.response(header, error.unwrap_or(ErrorCode::None), ());
@@ -197,7 +201,6 @@ impl Replica {
         let now = context.now;
         let entered =
             self.quorum.become_follower(epoch, leader_id, endpoints, latest_voters, now)?;
-        self.discard_snapshot_download();
         self.on_transition(entered, context);
         self.notify_leader_change();
         self.connections.reset_all();
@@ -405,8 +408,7 @@ impl Replica {
             // and continue its log at the snapshot's offset.
             let is_valid = (0..=self.quorum.epoch()).contains(&snapshot.epoch)
                 && (0..=MAX_SNAPSHOT_OFFSET).contains(&snapshot.offset);
-            let is_new = !self.log.snapshots().contains(&snapshot);
-            if !is_valid || is_new && !self.log.is_behind(snapshot) {
+            if !is_valid || !self.log.is_behind(snapshot) {
                 return Ok(Connection::BackOff);
             }
             self.start_snapshot_download(snapshot);

@@ -267,7 +267,9 @@ impl Replica {
         let records = self.control_log.epoch_start_records(leader.local(), granting)?;
         self.on_transition(entered, context);
 
-        self.log.start_epoch(epoch);
+        // `Deviation:` Kafka's log ends in the new epoch from here on. If the leadership ended before
+        // its first batch, the replica would fetch with an epoch that no log has, and a leader whose
+        // log starts at that offset would only offer it a snapshot that it has already.
         self.push_effect(ReplicaEffect::StartEpoch { epoch });
         let mut accumulator = Accumulator::new(epoch, end_offset, &self.config);
         // If the log's offsets are exhausted, the epoch's first batch cannot be written, so resign.

@@ -215,7 +215,7 @@ pub struct Replica {
     log: LogIndex,
     /// The offset up to which the log is durable, exclusive.
     flushed_offset: i64,
-    /// The end offset of the last `Flush` effect.
+    /// The end offset of the last `Flush` effect, unless the log was cut below it since.
     flush_requested_offset: i64,
     /// The truncation or snapshot installation whose completion the host has not reported yet.
     pending_log_change: Option<ReplicaEffect>,

@@ -89,10 +89,13 @@ impl Replica {
         snapshot != OffsetAndEpoch::BOOTSTRAP && self.log.snapshots().contains(&snapshot)
     }
 
-    /// Starts the download of a snapshot, unless that snapshot exists locally.
+    /// Starts the download of a snapshot, unless one is in progress.
+    ///
+    /// `Deviation:` Kafka starts again at each offer of a snapshot, and after each fetch timeout, so
+    /// a large download may never end. Here it goes on until the epoch ends, or until the leader no
+    /// longer has that snapshot.
     pub(super) fn start_snapshot_download(&mut self, snapshot: OffsetAndEpoch) {
-        self.discard_snapshot_download();
-        if !self.log.snapshots().contains(&snapshot) {
+        if self.snapshot_download.is_none() {
             self.snapshot_download = Some(SnapshotDownload { snapshot, position: 0 });
             self.push_effect(ReplicaEffect::OpenSnapshot(snapshot));
         }
@@ -183,6 +186,7 @@ impl Replica {
             }
             let end_offset = replica.log.end_offset();
             replica.flushed_offset = end_offset;
+            replica.flush_requested_offset = end_offset;
             let previous_voters = replica.control_log.voters().clone();
             if replica.control_log.load_snapshot(end_offset, control_records).is_err() {
                 return Err(Fatal::SnapshotMissing { offset: end_offset });

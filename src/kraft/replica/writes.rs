@@ -394,6 +394,7 @@ impl Replica {
             replica.record_truncation(old_end_offset);
             replica.log_if_voters_changed(&previous_voters);
             replica.flushed_offset = replica.flushed_offset.min(end_offset);
+            replica.flush_requested_offset = replica.flush_requested_offset.min(end_offset);
             // An observer need not have flushed, but a voter may not fetch until it has.
             replica.flush_fetched_records();
             replica.finish_log_change(context);

@@ -34,8 +34,10 @@ pub(super) struct Host {
     outputs: Outputs,
     /// The requests that were sent since the last `take_outputs`, with their destination ids.
     unreported_requests: Vec<(i32, Correlation, Value)>,
-    /// The requests that were sent, in order.
-    sent: Vec<Correlation>,
+    /// The requests that were sent, in order, with their destination ids.
+    sent: Vec<(i32, Correlation)>,
+    /// The election state that was persisted last.
+    pub(super) stored: Option<Persist>,
     /// The API and version of each received request, in order.
     pub(super) received: Vec<(String, i16)>,
 }
@@ -56,6 +58,7 @@ impl Host {
             outputs: Outputs::default(),
             unreported_requests: Vec::new(),
             sent: Vec::new(),
+            stored: None,
             received: Vec::new(),
         })
     }
@@ -70,6 +73,11 @@ impl Host {
 
     pub(super) fn end_offset(&self) -> i64 {
         self.log.last().map_or(0, |batch| batch.last_offset + 1)
+    }
+
+    /// The epoch of the last batch; 0 if there is none.
+    pub(super) fn last_epoch(&self) -> i32 {
+        self.log.last().map_or(0, |batch| batch.epoch)
     }
 
     /// Appends records in the replica's epoch.
@@ -108,14 +116,18 @@ impl Host {
         batches.collect()
     }
 
-    pub(super) fn correlation(&self, number: usize) -> Result<Correlation, String> {
+    /// The destination id and the correlation id of a request that was sent.
+    pub(super) fn sent_request(&self, number: usize) -> Result<(i32, Correlation), String> {
         self.sent.get(number).copied().ok_or_else(|| format!("request {number} was not sent"))
     }
 
     pub(super) fn execute_effects(&mut self, random: &mut RecordedRandom) {
         while let Some(effect) = self.replica.poll_effect() {
             match effect {
-                ReplicaEffect::Persist(persist) => self.outputs.persisted.push(persist),
+                ReplicaEffect::Persist(persist) => {
+                    self.stored = Some(persist.clone());
+                    self.outputs.persisted.push(persist);
+                }
                 ReplicaEffect::Send { correlation, to, request } => {
                     let (api, data) = messages::request_value(&request);
                     let address = json!({"id": to.id, "host": to.host.as_str(), "port": to.port});
@@ -159,9 +171,9 @@ impl Host {
     pub(super) fn take_outputs(&mut self) -> Outputs {
         let mut outputs = std::mem::take(&mut self.outputs);
         self.unreported_requests.sort_by_key(|(to, correlation, _)| (*to, *correlation));
-        for (_, correlation, mut value) in self.unreported_requests.drain(..) {
+        for (to, correlation, mut value) in self.unreported_requests.drain(..) {
             value["n"] = json!(self.sent.len());
-            self.sent.push(correlation);
+            self.sent.push((to, correlation));
             outputs.sent.push(messages::normalised_message(&value));
         }
         outputs.responses.sort_by_key(|response| response["to_request"].as_i64());

@@ -275,7 +275,7 @@ pub(super) fn response(
     host: &mut Host,
     random: &mut RecordedRandom,
 ) -> Result<(), String> {
-    let correlation = host.correlation(step.integer("to")?)?;
+    let (_, correlation) = host.sent_request(step.integer("to")?)?;
     let data = step.object("data")?;
     let response = match step.string("api")? {
         "VOTE" => Response::Vote(response_of(&data, |fields| fields.boolean("vote_granted"))?),

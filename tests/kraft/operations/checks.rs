@@ -207,8 +207,11 @@ impl Host<'_> {
                     leader.high_watermark().is_none_or(|offset| offset > start),
                     "the high watermark is not above the epoch start offset"
                 );
-                let is_epoch_started = log.last_fetched_epoch() == after.epoch;
-                assert!(is_epoch_started, "the log does not end in the leader's epoch: {log:?}");
+                assert_eq!(
+                    log.last_fetched_epoch() == after.epoch,
+                    log.end_offset() > start,
+                    "the log ends in the leader's epoch from its first batch on: {log:?}"
+                );
             }
             EpochState::Unattached(_) | EpochState::Candidate(_) => {
                 assert!(
@@ -247,8 +250,24 @@ impl Host<'_> {
             None | Some(Fatal::Diverged { .. } | Fatal::Unauthorised) => {}
             Some(other) => panic!("{other:?}"),
         }
+        self.check_waits_for();
         self.is_stopped |= replica.fatal().is_some();
         self.observed = after;
+    }
+
+    /// Checks that the replica waits only for effects that the host has polled and not reported.
+    fn check_waits_for(&self) {
+        for effect in self.replica.waits_for().filter(|_| self.replica.fatal().is_none()) {
+            let completion = match effect {
+                ReplicaEffect::Flush { end_offset } => Completion::Flushed(end_offset),
+                ReplicaEffect::Truncate { end_offset } => Completion::Truncated(end_offset),
+                ReplicaEffect::InstallSnapshot(id) => Completion::Installed(id),
+                ReplicaEffect::Deliver { to, .. } => Completion::Applied(to),
+                ReplicaEffect::LoadSnapshot(id) => Completion::Applied(id.offset),
+                _ => panic!("{effect:?} has no completion"),
+            };
+            assert!(self.completions.contains(&completion), "it waits for {effect:?} in vain");
+        }
     }
 
     /// Advances time, and checks that every pending request gets its response. A clock that has

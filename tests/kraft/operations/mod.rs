@@ -16,8 +16,8 @@ use input::Input;
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, OffsetAndEpoch};
 use kafka_coordination::kraft::message::{
-    Acknowledge, AddVoter, AddVoterRequest, Node, RemoveVoter, Request, UpdateVoter,
-    UpdateVoterRequest,
+    Acknowledge, AddVoter, AddVoterRequest, BatchContent, LogBatch, Node, RemoveVoter, Request,
+    UpdateVoter, UpdateVoterRequest,
 };
 use kafka_coordination::kraft::voters::{
     DirectoryId, Endpoint, Endpoints, KRaftVersion, ListenerName, ReplicaKey, SupportedVersions,
@@ -35,7 +35,7 @@ const LISTENER: &str = "CONTROLLER";
 const MAX_CALLS_PER_INSTANT: usize = 20;
 
 /// The completion of a host operation that the replica waits for.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 enum Completion {
     Flushed(i64),
     Truncated(i64),
@@ -131,7 +131,7 @@ impl<'a> Host<'a> {
             (1..4).map(|id| Node { id: -1 - id, host: "b".into(), port: 9 }).collect();
         config.append_linger_ms = [0, 10][input.below(2)];
         config.auto_join = input.boolean();
-        config.can_become_voter = !input.one_in_17();
+        config.can_become_voter = !input.one_in_6();
         config.max_batches = [2, 0, 10][input.below(3)];
         config.max_batch_bytes = [200, 8 << 20][input.below(2)];
         config.retry_backoff_ms = [20, 0][input.below(2)];
@@ -139,6 +139,16 @@ impl<'a> Host<'a> {
         records.push(ControlRecord::Voters(input.voters()));
         let mut disk = Disk::default();
         disk.snapshots.insert(OffsetAndEpoch::BOOTSTRAP, records);
+        // An observer with this config is never asked to flush, so no crash leaves it a log to start with.
+        if !config.can_become_voter {
+            disk.log.extend((0..5).map(|offset| LogBatch {
+                base_offset: offset,
+                last_offset: offset,
+                epoch: 0,
+                content: BatchContent::Encoded { bytes: Bytes::new(), control: None },
+            }));
+            disk.flushed = disk.end_offset();
+        }
         let now = Monotonic::from_millis(1_000);
         let replica =
             Replica::start(config.clone(), disk.open(), &mut input, now).expect("it starts");
