@@ -14,7 +14,7 @@ use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter};
 use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey};
 
 /// A voter change request of the admin client.
-enum VoterChange {
+pub(crate) enum VoterChange {
     Add(usize),
     Remove(ReplicaKey),
 }
@@ -22,7 +22,8 @@ enum VoterChange {
 impl Cluster {
     pub(crate) fn client_append(&mut self) -> Result<(), String> {
         self.events.push(self.now + self.scenario_config.append_interval_ms, Event::Append);
-        let Some(index) = self.leader() else { return Ok(()) };
+        let leader = self.leader().filter(|index| self.nodes[*index].blocked_at.is_none());
+        let Some(index) = leader else { return Ok(()) };
         let count = 1 + self.rng.below(3);
         let values = (0..count).map(|_| {
             self.next_value += 1;
@@ -82,7 +83,11 @@ impl Cluster {
         change.map_or(Ok(()), |change| self.send_voter_change(index, &change))
     }
 
-    fn send_voter_change(&mut self, index: usize, change: &VoterChange) -> Result<(), String> {
+    pub(crate) fn send_voter_change(
+        &mut self,
+        index: usize,
+        change: &VoterChange,
+    ) -> Result<(), String> {
         let id = RequestId(self.next_request);
         self.next_request += 1;
         let added = match change {
@@ -122,9 +127,13 @@ impl Cluster {
     pub(crate) fn snapshot(&mut self) -> Result<(), String> {
         self.events.push(self.now + self.scenario_config.snapshot_interval_ms, Event::Snapshot);
         let index = self.rng.below(self.nodes.len());
-        let deletes = self.rng.chance(700);
+        let deletes = self.rng.chance(700) && self.lasting.is_none();
+        self.make_snapshot(index, deletes)
+    }
+
+    pub(crate) fn make_snapshot(&mut self, index: usize, deletes: bool) -> Result<(), String> {
         let node = &mut self.nodes[index];
-        let Some(replica) = &mut node.replica else { return Ok(()) };
+        let (Some(replica), None) = (&mut node.replica, node.blocked_at) else { return Ok(()) };
         let offset = node.state_machine.next_offset;
         let Some(epoch) = node.disk.epoch_of_batch_ending_at(offset) else { return Ok(()) };
         let id = OffsetAndEpoch::new(offset, epoch);

@@ -5,6 +5,7 @@ use crate::disk::{Disk, Snapshot};
 use crate::event::{Event, EventQueue};
 use crate::in_flight::InFlightRequests;
 use crate::injected_bug::InjectedBug;
+use crate::lasting_faults::LastingFaults;
 use crate::node::{Node, Release, StateMachine, config, key, static_voter, voter};
 use crate::replica_invariants::{InputKind, check_log_matches_disk};
 use crate::rng::Rng;
@@ -51,6 +52,8 @@ pub(crate) struct Cluster {
     pub(crate) now: i64,
     /// Whether fault injection has ended.
     pub(crate) is_healed: bool,
+    /// The faults that take the place of the injected ones, in a run that has any.
+    pub(crate) lasting: Option<LastingFaults>,
     /// One-way network partitions, as pairs of nodes.
     pub(crate) network_partitions: BTreeSet<(usize, usize)>,
     /// The node that has lost a disk.
@@ -106,6 +109,7 @@ impl Cluster {
             events: EventQueue::default(),
             now: 0,
             is_healed: false,
+            lasting: None,
             network_partitions: BTreeSet::new(),
             node_with_lost_disk: None,
             safety: SafetyChecker::new(voters),
@@ -162,7 +166,7 @@ impl Cluster {
             self.now = at;
             self.input_kind = InputKind::Other;
             self.handle_event(event)?;
-            if self.has_made_progress() {
+            if self.lasting.is_none() && self.has_made_progress() {
                 break;
             }
         }
@@ -187,6 +191,9 @@ impl Cluster {
             }
             let high_watermarks = self.high_watermarks();
             if let Some(stuck) = self.stuck_reason() {
+                if !self.nodes.iter().any(Node::behaves_like_kafka) {
+                    return Err(format!("no node is Kafka's, but the cluster is stuck: {stuck:?}"));
+                }
                 self.report.is_stuck = true;
                 self.trace_event(|_| format!("stuck   {stuck:?}"));
                 self.repair(stuck)?;
@@ -209,7 +216,7 @@ impl Cluster {
     /// Why the cluster is stuck, if it is.
     fn stuck_reason(&self) -> Option<StuckReason> {
         stuck_reason(&self.nodes).filter(|stuck| match stuck {
-            StuckReason::LeaderRemovedItself(_) | StuckReason::PreVotesRejected(_) => true,
+            StuckReason::RemovedVoterIsAhead(_) | StuckReason::PreVotesRejected(_) => true,
             StuckReason::AheadOfLeaderEpoch(nodes) => self.has_made_progress_except(nodes),
         })
     }
@@ -284,6 +291,7 @@ impl Cluster {
         let is_late = self.now - self.scenario_config.faults_end_at > ELECTION_DEADLINE_MS;
         if self.is_healed
             && is_late
+            && self.lasting.is_none()
             && !self.has_leader_since_heal
             && stuck_reason(&self.nodes).is_none()
         {
@@ -297,11 +305,12 @@ impl Cluster {
         let to = match event {
             Event::Timer { node } => Some(node),
             Event::Request { to, .. } | Event::Response { to, .. } => Some(to),
+            Event::Flushed { node, .. } if self.nodes[node].blocked_at.is_some() => Some(node),
             _ => None,
         };
         if let Some(to) = to {
             let until = self.nodes[to].paused_until;
-            if until > self.now {
+            if until > self.now || self.nodes[to].blocked_at.is_some() {
                 if matches!(event, Event::Timer { .. }) {
                     self.nodes[to].timer_at = Some(until);
                 }
@@ -319,6 +328,11 @@ impl Cluster {
             }
             Event::Flushed { node, incarnation, end_offset } => {
                 self.on_flushed(node, incarnation, end_offset)
+            }
+            Event::Unblock { node } => {
+                // The input before the slow write is checked only now, and may have been a response.
+                self.input_kind = InputKind::FromLeader;
+                self.execute_effects(node)
             }
             Event::Start { node } => self.start(node),
             Event::InjectFault => self.inject_fault(),
@@ -386,6 +400,7 @@ fn new_node(
         clock_drift_ppm,
         clock_origin_ms: rng.millis(1_000_000),
         paused_until: 0,
+        blocked_at: None,
         pending_requests: BTreeMap::new(),
         in_flight: InFlightRequests::default(),
         state_machine: StateMachine::default(),

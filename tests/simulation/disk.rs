@@ -150,8 +150,12 @@ impl Disk {
 
     /// The batch that contains `offset`.
     pub(crate) fn batch_at(&self, offset: i64) -> Option<&LogBatch> {
-        let index = self.log.partition_point(|batch| batch.last_offset < offset);
-        self.log.get(index).filter(|batch| batch.base_offset <= offset)
+        self.batches_from(offset).first().filter(|batch| batch.base_offset <= offset)
+    }
+
+    /// The batches that end at or after `offset`.
+    pub(crate) fn batches_from(&self, offset: i64) -> &[LogBatch] {
+        &self.log[self.log.partition_point(|batch| batch.last_offset < offset)..]
     }
 
     /// The epoch of the batch that ends at `end_offset`, if there is one.

@@ -15,6 +15,8 @@ pub(crate) enum Event {
     Response { from: usize, to: usize, correlation: Correlation, response: Response },
     /// A node's log is durable up to `end_offset`.
     Flushed { node: usize, incarnation: u64, end_offset: i64 },
+    /// The write that has blocked a node is complete.
+    Unblock { node: usize },
     /// A node that was down starts.
     Start { node: usize },
     /// A random fault is injected.

@@ -72,7 +72,7 @@ impl Cluster {
     }
 
     /// Starts a graceful shutdown of a node. Its host polls the replica after a short random delay.
-    fn shut_down(&mut self, index: usize) {
+    pub(crate) fn shut_down(&mut self, index: usize) {
         let at = self.now + self.rng.millis(MAX_POLL_DELAY_MS);
         let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
@@ -89,12 +89,15 @@ impl Cluster {
         self.last_value_before_heal = Some(self.next_value);
         self.trace_event(|_| String::from("healed"));
         for index in 0..self.nodes.len() {
-            self.nodes[index].paused_until = 0;
-            if self.nodes[index].replica.is_none() {
+            // A slow write that has just begun is a lasting fault.
+            if self.nodes[index].blocked_at.is_none() {
+                self.nodes[index].paused_until = 0;
                 self.start(index)?;
             }
-            self.nodes[index].timer_at = None;
-            self.execute_effects(index)?;
+            if self.nodes[index].blocked_at.is_none() {
+                self.nodes[index].timer_at = None;
+                self.execute_effects(index)?;
+            }
         }
         Ok(())
     }

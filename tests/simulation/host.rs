@@ -6,6 +6,7 @@ use crate::cluster::Cluster;
 use crate::coverage::Transition;
 use crate::event::Event;
 use crate::injected_bug::InjectedBug;
+use crate::lasting_faults::NodeFault;
 use crate::message::{inject_error, response};
 use crate::node::{index_of, voter};
 use crate::replica_invariants::{
@@ -68,15 +69,22 @@ impl Cluster {
         Ok(entered)
     }
 
-    /// Executes a replica's effects and handles its due timeouts, until the replica is idle.
+    /// Executes a replica's effects and handles its due timeouts, until the replica is idle or a
+    /// slow write blocks it.
     pub(crate) fn execute_effects(&mut self, index: usize) -> Result<(), String> {
         for _ in 0..MAX_CALLS_PER_INSTANT {
             self.record_transitions(index)?;
             while let Some(effect) =
                 self.nodes[index].replica.as_mut().and_then(Replica::poll_effect)
             {
+                let blocks_for_ms = self.blocking_time_ms(index, &effect);
                 self.execute_effect(index, effect)?;
+                if let Some(ms) = blocks_for_ms {
+                    self.block(index, ms);
+                    return Ok(());
+                }
             }
+            self.nodes[index].blocked_at = None;
             self.check_node(index)?;
             let keeps_leading = self.bug_of(index) == Some(InjectedBug::RemovedLeaderKeepsLeading)
                 && buggy_replica::keeps_leading(&self.nodes[index]);
@@ -92,10 +100,34 @@ impl Cluster {
         Err(format!("node {index} busy-loops"))
     }
 
+    /// How long this effect blocks the node; `None` if it takes no time.
+    fn blocking_time_ms(&mut self, index: usize, effect: &ReplicaEffect) -> Option<i64> {
+        match (self.fault_of(index), effect) {
+            (NodeFault::SlowPersist { ms, rate }, ReplicaEffect::Persist(_)) => {
+                self.rng.chance(rate).then_some(ms)
+            }
+            (NodeFault::SlowFlush { ms, is_blocking: true }, ReplicaEffect::Flush { .. }) => {
+                Some(ms)
+            }
+            _ => None,
+        }
+    }
+
+    fn block(&mut self, index: usize, ms: i64) {
+        let (now, node) = (self.now, &mut self.nodes[index]);
+        node.blocked_at = node.blocked_at.or(Some(node.clock(now)));
+        node.paused_until = now + ms;
+        self.events.push(now + ms, Event::Unblock { node: index });
+        self.trace_event(|_| format!("disk    node {index} is blocked for {ms} ms"));
+    }
+
     /// Checks that polling an idle replica changes nothing before its deadline, and schedules a
     /// timer event for that deadline.
     fn on_idle(&mut self, index: usize) -> Result<(), String> {
-        let polls_early = self.rng.chance(100);
+        // The early poll reports a flush, which looks like a mistake while a slow one is outstanding.
+        let has_slow_flush =
+            matches!(self.fault_of(index), NodeFault::SlowFlush { .. } | NodeFault::HungFlush);
+        let polls_early = self.rng.chance(100) && !has_slow_flush;
         let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
         let Some(replica) = &mut node.replica else { return Ok(()) };
@@ -180,6 +212,9 @@ impl Cluster {
             None => effect,
         };
         let now = self.now;
+        if let Some(lasting) = &mut self.lasting {
+            lasting.requests.record(index, &effect, now)?;
+        }
         match effect {
             ReplicaEffect::Persist(persist) => {
                 self.safety.on_election_persisted(&self.nodes[index], &persist)?;
@@ -194,7 +229,9 @@ impl Cluster {
                 if bug != Some(InjectedBug::VoteNotPersisted) {
                     check_request(node, &request)?;
                 }
-                let (clock, timeout_ms) = (node.clock(now), node.config.request_timeout_ms);
+                // The request timeout runs from the input that has caused the request.
+                let clock = node.blocked_at.unwrap_or_else(|| node.clock(now));
+                let timeout_ms = node.config.request_timeout_ms;
                 // A resigned replica sends `EndQuorumEpoch` once more, and leaves the epoch in the
                 // same call.
                 let is_past_epoch = matches!(&request, Request::EndQuorumEpoch(end)
@@ -209,7 +246,11 @@ impl Cluster {
             ReplicaEffect::Reply { request, reply } => self.reply(index, request, reply)?,
             ReplicaEffect::Append(batch) => self.append(index, batch)?,
             ReplicaEffect::Flush { end_offset } => {
-                let at = now + self.rng.millis(self.scenario_config.max_flush_ms);
+                let at = match self.fault_of(index) {
+                    NodeFault::HungFlush => return Ok(()),
+                    NodeFault::SlowFlush { ms, .. } => now + ms,
+                    _ => now + self.rng.millis(self.scenario_config.max_flush_ms),
+                };
                 let incarnation = self.nodes[index].incarnation;
                 self.events.push(at, Event::Flushed { node: index, incarnation, end_offset });
             }
@@ -248,7 +289,8 @@ impl Cluster {
             return Ok(());
         };
         let bug = self.bug_of(index);
-        let mut result = response(&self.nodes[index], &request, reply, bug, &mut self.rng);
+        let (node, max_batches) = (&self.nodes[index], self.scenario_config.max_fetched_batches);
+        let mut result = response(node, &request, reply, bug, max_batches, &mut self.rng);
         if bug != Some(InjectedBug::VoteNotPersisted) {
             check_response(&self.nodes[index], &self.safety, &request, &result)?;
         }

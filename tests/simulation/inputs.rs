@@ -7,6 +7,7 @@ use crate::disk::Disk;
 use crate::event::Event;
 use crate::in_flight::{InFlightRequests, ResponseStatus};
 use crate::injected_bug::InjectedBug;
+use crate::lasting_faults::NodeFault;
 use crate::message::dispatch_request;
 use crate::node::{Node, PendingRequest, StateMachine, directory_id};
 use crate::prediction::{self, Prediction};
@@ -21,9 +22,9 @@ use kafka_coordination::{ErrorCode, Monotonic};
 
 impl Cluster {
     pub(crate) fn start(&mut self, index: usize) -> Result<(), String> {
-        let bug = self.bug_of(index);
+        let (bug, fault) = (self.bug_of(index), self.fault_of(index));
         let (now, node) = (self.now, &mut self.nodes[index]);
-        if node.replica.is_some() {
+        if node.replica.is_some() || fault == NodeFault::Down {
             return Ok(());
         }
         node.incarnation += 1;
@@ -57,7 +58,8 @@ impl Cluster {
         }
         node.disk.drop_last_batches(lost_batches);
         let downtime_ms = rng.millis(3_000);
-        let at = if self.is_healed { self.now } else { self.now + downtime_ms };
+        let returns_at_once = self.is_healed && self.lasting.is_none();
+        let at = if returns_at_once { self.now } else { self.now + downtime_ms };
         self.events.push(at, Event::Start { node: index });
         self.trace_event(|_| format!("crash   node {index}, {lost_batches} batches lost"));
         self.safety.check_committed_retained(&self.nodes)

@@ -6,6 +6,9 @@
 //! within a time limit; if it is in one of the known [`stuck`] states, an [`operator`] repairs it
 //! first. All seeds together have to hit every coverage point in [`coverage`].
 //!
+//! In a second mode the faults do not end. A healthy majority then has to make [`progress`] despite
+//! [`lasting_faults`] of the other nodes, and without an operator.
+//!
 //! - `SIMULATION_SEEDS=100000` runs this many seeds instead of the default.
 //! - `SIMULATION_FIRST_SEED=5000` starts at that seed. The default is derived from
 //!   `PROPTEST_RNG_SEED`, or is 0.
@@ -35,11 +38,13 @@ mod host;
 mod in_flight;
 mod injected_bug;
 mod inputs;
+mod lasting_faults;
 mod message;
 mod network;
 mod node;
 mod operator;
 mod prediction;
+mod progress;
 mod replica_invariants;
 mod rng;
 mod safety;
@@ -54,6 +59,10 @@ mod writes;
 use cluster::{Cluster, Report};
 use coverage::Coverage;
 use injected_bug::InjectedBug;
+use lasting_faults::FaultKind;
+use progress::Progress;
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The default number of seeds.
@@ -82,27 +91,55 @@ fn env_number(variable: &str) -> Option<u64> {
     Some(string.parse().unwrap_or_else(|_| panic!("{variable} is not a number: {string}")))
 }
 
+/// The seeds to run: as many as `SIMULATION_SEEDS` says, or else `default_count`.
+fn seeds_to_run(default_count: u64) -> Range<u64> {
+    let count = env_number("SIMULATION_SEEDS").unwrap_or(default_count);
+    let first = env_number("SIMULATION_FIRST_SEED").unwrap_or_else(|| seed::seeds(count).start);
+    first..first + count
+}
+
+fn catch_panic<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err(String::from("panicked")))
+}
+
 /// Runs a seed. Returns its failure or its results, and the trace.
 fn run(seed: u64, bug: Option<InjectedBug>, is_traced: bool) -> (Result<Report, String>, String) {
     let mut cluster = Cluster::new(seed, bug, is_traced);
-    let result = match catch_unwind(AssertUnwindSafe(|| cluster.run())) {
-        Ok(result) => result,
-        Err(_) => Err(String::from("panicked")),
-    };
+    let result = catch_panic(|| cluster.run());
     let trace = cluster.trace();
     (result.map(|()| cluster.into_report()), trace)
 }
 
-/// The report of a failed seed: the error, the end of the trace, and the command that prints the
-/// whole trace.
-fn failure_report(seed: u64, failure: &str) -> String {
-    // Equal seeds give equal runs, so the trace is made on demand.
-    let (_, trace) = run(seed, None, true);
-    let lines: Vec<_> = trace.lines().collect();
-    let last = lines[lines.len().saturating_sub(TRACE_LINES)..].join("\n");
-    format!(
-        "{last}\nseed {seed}: {failure}\nto see all of it: SIMULATION_SEED={seed} cargo test --release --test simulation clusters -- --nocapture"
-    )
+/// Runs a seed with lasting faults. Returns the violated invariant or the progress, and the trace.
+fn run_with_lasting_faults(seed: u64, is_traced: bool) -> (Result<Progress, String>, String) {
+    let mut cluster = Cluster::for_lasting_faults(seed, is_traced);
+    let result = catch_panic(|| cluster.run_with_lasting_faults(FaultKind::of(seed)));
+    (result, cluster.trace())
+}
+
+/// The seeds of a test that have failed, with their errors.
+#[derive(Default)]
+struct Failures(Vec<(u64, String)>);
+
+impl Failures {
+    fn add(&mut self, seed: u64, failure: String) {
+        let summary = failure.lines().next().unwrap_or_default();
+        eprintln!("simulation: seed {seed} fails: {summary}");
+        self.0.push((seed, failure));
+    }
+
+    /// Reports the first failure: the error, the end of the trace, and the command that prints the
+    /// whole trace. Equal seeds give equal runs, so the trace is made on demand.
+    fn assert_none(&self, test: &str, trace: impl FnOnce(u64) -> String) {
+        let Some((seed, failure)) = self.0.first() else { return };
+        let trace = trace(*seed);
+        let lines: Vec<_> = trace.lines().collect();
+        let last = lines[lines.len().saturating_sub(TRACE_LINES)..].join("\n");
+        let seeds: Vec<_> = self.0.iter().map(|(seed, _)| seed).collect();
+        panic!(
+            "{last}\nseed {seed}: {failure}\nto see all of it: SIMULATION_SEED={seed} cargo test --release --test simulation {test} -- --nocapture\nall seeds that fail: {seeds:?}"
+        );
+    }
 }
 
 #[test]
@@ -115,13 +152,13 @@ fn clusters_keep_their_invariants() {
         }
         return;
     }
-    let seeds = env_number("SIMULATION_SEEDS").unwrap_or(DEFAULT_SEEDS);
-    let first = env_number("SIMULATION_FIRST_SEED").unwrap_or_else(|| seed::seeds(seeds).start);
+    let Range { start: first, end } = seeds_to_run(DEFAULT_SEEDS);
+    let seeds = end - first;
     let (mut commits, mut stuck, mut recovery_ms) = (0, 0, 0);
     let mut coverage = Coverage::default();
     let mut election_times_ms = Vec::new();
-    let mut failures = Vec::new();
-    for seed in first..first + seeds {
+    let mut failures = Failures::default();
+    for seed in first..end {
         match run(seed, None, false).0 {
             Ok(report) => {
                 commits += report.commits;
@@ -132,17 +169,10 @@ fn clusters_keep_their_invariants() {
                 }
                 coverage.add(report.coverage);
             }
-            Err(failure) => {
-                let summary = failure.lines().next().unwrap_or_default();
-                eprintln!("simulation: seed {seed} fails: {summary}");
-                failures.push((seed, failure));
-            }
+            Err(failure) => failures.add(seed, failure),
         }
     }
-    if let Some((seed, failure)) = failures.first() {
-        let seeds: Vec<_> = failures.iter().map(|(seed, _)| seed).collect();
-        panic!("{}\nall seeds that fail: {seeds:?}", failure_report(*seed, failure));
-    }
+    failures.assert_none("clusters_keep", |seed| run(seed, None, true).1);
     eprintln!(
         "simulation: {seeds} seeds, {commits} records committed, {stuck} needed an operator, {recovery_ms} ms to recover at most"
     );
@@ -170,6 +200,32 @@ fn check_election_times(mut election_times_ms: Vec<i64>) {
         eprintln!("simulation: {percent} % of the clusters have a leader after {time} ms");
         assert!(time <= bound, "{percent} % of the elections take up to {time} ms, not {bound}");
     }
+}
+
+#[test]
+fn clusters_commit_while_faults_last() {
+    if let Some(seed) = env_number("SIMULATION_SEED") {
+        let (result, trace) = run_with_lasting_faults(seed, true);
+        eprintln!("{trace}{result:?}");
+        return assert_eq!(result.and_then(|it| it.check(FaultKind::of(seed))), Ok(()));
+    }
+    let mut by_kind: BTreeMap<FaultKind, Vec<Progress>> = BTreeMap::new();
+    let mut failures = Failures::default();
+    for seed in seeds_to_run(FaultKind::ALL.len() as u64) {
+        let kind = FaultKind::of(seed);
+        let result = run_with_lasting_faults(seed, false).0.and_then(|progress| {
+            let result = progress.check(kind);
+            by_kind.entry(kind).or_default().push(progress);
+            result
+        });
+        if let Err(failure) = result {
+            failures.add(seed, format!("{kind:?}: {failure}"));
+        }
+    }
+    for (kind, runs) in &by_kind {
+        eprintln!("simulation: {kind:?}: {}", progress::summary(*kind, runs));
+    }
+    failures.assert_none("clusters_commit", |seed| run_with_lasting_faults(seed, true).1);
 }
 
 #[test]

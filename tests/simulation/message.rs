@@ -214,6 +214,7 @@ pub(crate) fn response(
     request: &Request,
     reply: Reply,
     bug: Option<InjectedBug>,
+    max_batches: usize,
     rng: &mut Rng,
 ) -> Response {
     match reply {
@@ -228,11 +229,9 @@ pub(crate) fn response(
         Reply::BeginQuorumEpoch(response) => Response::BeginQuorumEpoch(response),
         Reply::EndQuorumEpoch(response) => Response::EndQuorumEpoch(response),
         Reply::Fetch(response) => Response::Fetch(with_body(response, |body| {
-            // A response holds a random maximum of one to four batches.
-            let max_batches = 1 + rng.below(4);
+            let max_batches = 1 + rng.below(max_batches);
             let records = body.records.map_or_else(Vec::new, |read| {
-                let log = node.disk.log.iter().filter(|batch| batch.last_offset >= read.from);
-                log.take(max_batches).map(encoded).collect()
+                node.disk.batches_from(read.from).iter().take(max_batches).map(encoded).collect()
             });
             let mut high_watermark = body.high_watermark;
             if bug == Some(InjectedBug::CommitsEarlierEpochs) {

@@ -16,6 +16,12 @@ impl Cluster {
         correlation: Correlation,
         request: Request,
     ) {
+        // Unlike the crate, Kafka starts no election once its log has its removal.
+        let sender = &self.nodes[from];
+        if matches!(request, Request::Vote(_)) && sender.behaves_like_kafka() && !sender.is_voter()
+        {
+            return;
+        }
         self.trace_event(|_| format!("send    {from} -> {to}: {}", summary(&request)));
         // The older of the two nodes' software releases decides the request version.
         let release = self.nodes[from].release.min(self.nodes[to].release);
@@ -46,6 +52,14 @@ impl Cluster {
     /// The arrival times of a message: none if it is lost, two if it is duplicated.
     fn arrival_times(&mut self, from: usize, to: usize) -> Vec<i64> {
         let scenario_config = &self.scenario_config;
+        if let Some(lasting) = &self.lasting {
+            if !lasting.delivers(from, to) || self.rng.chance(lasting.kind.loss_rate()) {
+                return Vec::new();
+            }
+            let delay_ms =
+                lasting.kind.latency_ms() + self.rng.millis(scenario_config.max_delay_ms);
+            return vec![self.now + 1 + delay_ms];
+        }
         if self.is_healed {
             return vec![self.now + 1 + self.rng.millis(scenario_config.max_delay_ms)];
         }

@@ -85,6 +85,9 @@ pub(crate) struct Node {
     pub(crate) clock_origin_ms: i64,
     /// Timer events and messages are delayed until this time.
     pub(crate) paused_until: i64,
+    /// The time of the input whose effects wait for a slow write, on the node's clock. The replica
+    /// gets no other input until they are executed.
+    pub(crate) blocked_at: Option<Monotonic>,
     pub(crate) pending_requests: BTreeMap<RequestId, PendingRequest>,
     pub(crate) in_flight: InFlightRequests,
     pub(crate) state_machine: StateMachine,
@@ -202,6 +205,22 @@ impl Node {
 
     pub(crate) fn key(&self) -> ReplicaKey {
         self.config.quorum.local_key().expect("it has an id")
+    }
+
+    /// Whether the node's log has removed it from the voters, and the node does not know that to be
+    /// committed.
+    pub(crate) fn has_uncommitted_removal(&self) -> bool {
+        let Some(replica) = &self.replica else { return false };
+        let (control, committed) = (replica.control_log(), replica.log().committed_offset());
+        let sets: Vec<_> = control.voter_sets().collect();
+        let last_committed = sets.iter().rposition(|(offset, _)| *offset < committed).unwrap_or(0);
+        control.voters().get(self.id()).is_none()
+            && sets[last_committed..].iter().any(|(_, voters)| voters.is_voter(&self.key()))
+    }
+
+    /// Whether the node asks for votes when it has no leader.
+    pub(crate) fn starts_elections(&self) -> bool {
+        self.is_voter() || !self.behaves_like_kafka() && self.has_uncommitted_removal()
     }
 
     /// Whether the node is a voter according to its own log.

@@ -10,7 +10,7 @@ use kafka_coordination::kraft::voters::VoterSet;
 impl Cluster {
     pub(crate) fn repair(&mut self, stuck: StuckReason) -> Result<(), String> {
         match stuck {
-            StuckReason::LeaderRemovedItself(removed) => self.copy_log(removed),
+            StuckReason::RemovedVoterIsAhead(removed) => self.copy_log(removed),
             StuckReason::AheadOfLeaderEpoch(nodes) => self.replace_disks(&nodes),
             StuckReason::PreVotesRejected(nodes) => {
                 nodes.into_iter().try_for_each(|node| self.crash(node))
@@ -18,7 +18,7 @@ impl Cluster {
         }
     }
 
-    /// Copies the log of the node that removed itself to one of the remaining voters.
+    /// Copies the log of the removed node to one of the remaining voters.
     fn copy_log(&mut self, removed: usize) -> Result<(), String> {
         let source_disk = self.nodes[removed].disk.clone();
         let control_log = source_disk.control_log(None);

@@ -4,7 +4,7 @@
 //!   leader and the vote of an epoch never change.
 //! - Each state is complete: a follower has its leader's endpoints, and a leader's high watermark
 //!   is above its epoch start offset.
-//! - Only a voter starts an election.
+//! - Only a voter starts an election, or a removed one that does not know its removal to be committed.
 //! - The log matches its `LogIndex`, and no batch has a later epoch than the replica.
 //! - Only responses from a follower's leader reset the follower's fetch timeout.
 //! - Every request gets its response in time.
@@ -183,7 +183,9 @@ pub(crate) fn check_invariants(
                 return Err(format!("leader {index} commits nothing of its own epoch"));
             }
         }
-        EpochState::Prospective(_) | EpochState::Candidate(_) if !node.is_voter() => {
+        EpochState::Prospective(_) | EpochState::Candidate(_)
+            if !node.is_voter() && !node.has_uncommitted_removal() =>
+        {
             return Err(format!("node {index} starts an election but is not a voter"));
         }
         EpochState::Unattached(_) | EpochState::Candidate(_) if endpoint_count > 0 => {

@@ -36,7 +36,8 @@ pub(crate) struct SafetyChecker {
     /// The state machine's digest at the end of each committed batch.
     digests: BTreeMap<i64, u64>,
     snapshots: BTreeMap<OffsetAndEpoch, Snapshot>,
-    voters: VoterSet,
+    /// The latest committed voter set.
+    pub(crate) voters: VoterSet,
     kraft_version: KRaftVersion,
 }
 
@@ -282,10 +283,7 @@ impl SafetyChecker {
         let from = if last.0 == node.incarnation { last.1 } else { 0 };
         *last = (node.incarnation, offset);
         let mut newly_committed = 0;
-        for batch in &node.disk.log {
-            if batch.last_offset < from {
-                continue;
-            }
+        for batch in node.disk.batches_from(from) {
             if batch.base_offset >= offset {
                 break;
             }

@@ -48,6 +48,8 @@ pub(crate) struct ScenarioConfig {
     pub(crate) max_delay_ms: u32,
     /// The maximum duration of a flush in milliseconds.
     pub(crate) max_flush_ms: u32,
+    /// The maximum number of batches in a fetch response.
+    pub(crate) max_fetched_batches: usize,
     /// Disk writes that fail and crash the node, per 1,000.
     pub(crate) disk_error_rate: u32,
     /// The maximum clock drift in parts per million.
@@ -92,6 +94,7 @@ impl ScenarioConfig {
             max_clock_drift_ppm: up_to(50_000),
             max_delay_ms: 1 + up_to(40),
             max_flush_ms: up_to(30),
+            max_fetched_batches: 4,
             auto_join: up_to(3) == 3,
             fault_interval_ms: 300 + i64::from(up_to(3_000)),
             append_interval_ms: 20 + i64::from(up_to(200)),
@@ -120,6 +123,7 @@ impl ScenarioConfig {
             response_error_rate: 0,
             max_delay_ms: 1,
             max_flush_ms: 0,
+            max_fetched_batches: 4,
             disk_error_rate: 0,
             max_clock_drift_ppm: 0,
             append_interval_ms: 100,

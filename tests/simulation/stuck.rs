@@ -1,9 +1,10 @@
-//! The known states in which a cluster makes no progress although the network is healthy.
+//! The known states in which a cluster makes no progress although the network is healthy. Each
+//! takes a node that behaves like Apache Kafka.
 //!
-//! 1. A leader appended its own removal, and crashed before enough replicas had the record. It is
-//!    not a voter according to its own log, so it starts no election. It grants no vote to a
-//!    candidate with a shorter log, and all other logs are shorter. If the other replicas need its
-//!    vote, no leader is elected.
+//! 1. The log of an Apache Kafka replica has its removal, and the leader crashed before enough
+//!    replicas had the record. The replica starts no election. It grants no vote to a candidate with
+//!    a shorter log, and all other logs are shorter. If the other replicas need its vote, no leader
+//!    is elected. This crate's replica starts elections until its removal is committed.
 //!
 //! 2. A leader is permanently down after it has added an Apache Kafka replica as a voter, and that
 //!    replica has not fetched the `VotersRecord`. The replica stays an observer: it starts no
@@ -29,6 +30,7 @@ struct ElectionView<'a> {
     /// The latest voter set in the replica's log, and the previous voter set.
     voters: &'a VoterSet,
     previous_voters: Option<&'a VoterSet>,
+    starts_elections: bool,
     /// Whether the replica rejects pre-votes indefinitely.
     rejects_pre_votes: bool,
 }
@@ -40,26 +42,24 @@ impl<'a> ElectionView<'a> {
         let previous_voters = voter_sets.len().checked_sub(2).map(|index| voter_sets[index]);
         let (index, key, log_end) = (node.index, node.key(), replica.log().end());
         let rejects_pre_votes = !node.is_voter() && node.rejects_pre_votes();
-        Self { index, key, log_end, voters: control.voters(), previous_voters, rejects_pre_votes }
-    }
-
-    fn is_voter(&self) -> bool {
-        self.voters.is_voter(&self.key)
+        let (voters, starts_elections) = (control.voters(), node.starts_elections());
+        Self { index, key, log_end, voters, previous_voters, starts_elections, rejects_pre_votes }
     }
 
     /// Whether `voters` would elect this replica: a majority of them is in `all`, with logs that
     /// are no longer than this replica's.
     fn is_electable_by(&self, voters: &VoterSet, all: &[Self]) -> bool {
         let grants = |other: &&Self| voters.is_voter(&other.key) && other.log_end <= self.log_end;
-        voters.is_voter(&self.key) && all.iter().filter(grants).count() >= voters.majority()
+        all.iter().filter(grants).count() >= voters.majority()
     }
 
-    /// Whether this replica would be elected if it had not removed itself from the voter set.
+    /// Whether this replica would be elected if it had not been removed from the voter set.
     fn is_unelectable_due_to_removal(&self, all: &[Self]) -> bool {
         let removed = self
             .previous_voters
             .and_then(|previous_voters| previous_voters.remove_voter(&self.key).ok());
-        removed.as_ref() == Some(self.voters)
+        !self.starts_elections
+            && removed.as_ref() == Some(self.voters)
             && self
                 .previous_voters
                 .is_some_and(|previous_voters| self.is_electable_by(previous_voters, all))
@@ -69,8 +69,8 @@ impl<'a> ElectionView<'a> {
 /// Why a cluster is stuck.
 #[derive(Debug)]
 pub(crate) enum StuckReason {
-    /// No leader can be elected, because this node has removed itself.
-    LeaderRemovedItself(usize),
+    /// No leader can be elected, because this Kafka node is removed and has the longest log.
+    RemovedVoterIsAhead(usize),
     /// No leader can be elected, because these Kafka nodes reject pre-votes although their leader
     /// is gone.
     PreVotesRejected(Vec<usize>),
@@ -95,12 +95,13 @@ pub(crate) fn stuck_reason(nodes: &[Node]) -> Option<StuckReason> {
 }
 
 /// Why no replica is elected: observers reject the necessary pre-votes, or the voter with the
-/// longest log has removed itself.
+/// longest log is removed.
 fn no_leader_reason(replicas: &[(&Node, &Replica)]) -> Option<StuckReason> {
     let all: Vec<_> =
         replicas.iter().map(|(node, replica)| ElectionView::new(node, replica)).collect();
-    let can_elect_leader =
-        |all: &[ElectionView<'_>]| all.iter().any(|it| it.is_electable_by(it.voters, all));
+    let can_elect_leader = |all: &[ElectionView<'_>]| {
+        all.iter().any(|it| it.starts_elections && it.is_electable_by(it.voters, all))
+    };
     if can_elect_leader(&all) {
         let (rejecting, others): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|it| it.rejects_pre_votes);
@@ -113,8 +114,8 @@ fn no_leader_reason(replicas: &[(&Node, &Replica)]) -> Option<StuckReason> {
         .filter(|it| it.is_unelectable_due_to_removal(&all))
         .max_by_key(|it| it.log_end)?;
     // Observers may have longer logs, which does not matter: they start no election.
-    let is_longest = !all.iter().any(|it| it.is_voter() && it.log_end >= removed.log_end);
-    is_longest.then_some(StuckReason::LeaderRemovedItself(removed.index))
+    let is_longest = !all.iter().any(|it| it.starts_elections && it.log_end >= removed.log_end);
+    is_longest.then_some(StuckReason::RemovedVoterIsAhead(removed.index))
 }
 
 /// The nodes that are in later epochs than the leader. `None` if the leader may still learn the
@@ -126,7 +127,7 @@ fn ahead_of_leader_epoch(leader: &Replica, replicas: &[(&Node, &Replica)]) -> Op
         |key: &ReplicaKey| in_later_epoch.iter().any(|(node, _)| node.key() == *key);
     let learns_epoch = leader.control_log().voters().keys().any(|voter| is_in_later_epoch(&voter));
     let spreads_epoch = |(node, replica): &&(&Node, &Replica)| {
-        node.is_voter()
+        node.starts_elections()
             && !replica.control_log().voters().keys().all(|voter| is_in_later_epoch(&voter))
     };
     let is_permanent =
