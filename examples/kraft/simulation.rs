@@ -105,7 +105,7 @@ fn handle(
             replica.handle_add_voter(id, &request, random, now);
         }
         Input::RemoveVoter(id, voter) => {
-            host.remove_voter(id, &RemoveVoter { cluster_id: None, voter }, now);
+            replica.handle_remove_voter(id, &RemoveVoter { cluster_id: None, voter }, random, now);
         }
     }
     host.execute_effects(clock)

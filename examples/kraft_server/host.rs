@@ -8,13 +8,13 @@ use kafka_coordination::kraft::log::{
     ControlRecord, OffsetAndEpoch, SnapshotHeader, SnapshotReader, decode_log_batches,
     encode_data_batch, encode_log_batch, encode_snapshot_footer, encode_snapshot_header,
 };
-use kafka_coordination::kraft::message::{LogBatch, Node, RemoveVoter, Request};
+use kafka_coordination::kraft::message::{LogBatch, Node, Request};
 use kafka_coordination::kraft::voters::{
     DirectoryId, KRaftVersion, ListenerName, VoterNode, VoterSet,
 };
 use kafka_coordination::kraft::{
-    ChangeError, Correlation, Discard, ElectionState, Persist, QuorumConfig, Recovery, Replica,
-    ReplicaConfig, ReplicaEffect, Reply, Storage,
+    Correlation, Discard, ElectionState, Persist, QuorumConfig, Recovery, Replica, ReplicaConfig,
+    ReplicaEffect, Reply, Storage,
 };
 use kafka_coordination::{Clock, Monotonic, Random, RequestId, Timestamp};
 use std::collections::BTreeMap;
@@ -229,21 +229,6 @@ impl<D: Disk, R: Random> Host<D, R> {
         let offset = self.replica.prepare_append(epoch, vec![command], now).ok()?;
         self.replica.schedule_append(now).ok()?;
         Some(OffsetAndEpoch::new(offset, epoch))
-    }
-
-    /// A leader that crashes while it removes itself can block all elections. So it resigns, and the
-    /// operator retries at its successor. Each removal has to come through here.
-    pub(crate) fn remove_voter(&mut self, id: RequestId, remove: &RemoveVoter<'_>, now: Monotonic) {
-        let config = self.replica.config();
-        let is_local = Some(remove.voter) == config.quorum.local_key()
-            && remove.cluster_id.is_none_or(|cluster_id| *cluster_id == *config.cluster_id);
-        if is_local && self.replica.control_log().voters().len() > 1 {
-            let _was_no_leader = self.replica.resign(self.replica.epoch(), now);
-            let reply = Reply::VoterChange { result: Err(ChangeError::NotLeader), leader: None };
-            self.outputs.push(Output::Reply(id, reply, Bytes::new()));
-        } else {
-            self.replica.handle_remove_voter(id, remove, &mut self.random, now);
-        }
     }
 
     /// Afterwards, send the outputs, and set a timer to the replica's `next_deadline`.

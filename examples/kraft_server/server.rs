@@ -11,7 +11,7 @@ use kafka_coordination::kraft::Correlation;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::message::{Node, Request, Response};
 use kafka_coordination::kraft::voters::ListenerName;
-use kafka_coordination::wire::kraft::{Asked, Received, ReplyTo};
+use kafka_coordination::wire::kraft::{Received, ReplyTo};
 use kafka_coordination::{Clock, ErrorCode, RequestId, SeededRandom, SystemClock};
 use std::collections::HashMap;
 use std::error::Error;
@@ -110,9 +110,7 @@ impl Server {
         let received = Received::decode(frame)?;
         let asked = received.asked(&ListenerName::new(LISTENER))?;
         let size = |snapshot| host.disk.snapshots().get(&snapshot).copied();
-        if let Asked::RemoveVoter(remove) = &asked {
-            host.remove_voter(id, remove, now);
-        } else if !asked.pass_to(&mut host.replica, id, size, &mut host.random, now) {
+        if !asked.pass_to(&mut host.replica, id, size, &mut host.random, now) {
             return Err("this server does not handle the request".into());
         }
         self.requests.insert(id, (received.reply_to().clone(), respond));
