@@ -17,8 +17,10 @@ impl StateMachine {
     /// too, so it sees each write that was acknowledged before it.
     ///
     /// Each node applies each command, and again after a restart. So a panic would stop all nodes
-    /// for good: respond to an invalid command with an error. Use nothing but the state and the
-    /// command, such as a clock or the order of a `HashMap`, or the nodes will differ.
+    /// for good: respond to an invalid command with an error. A clock, a random number or the order
+    /// of a `HashMap` would make the nodes differ, so use only the state and the command.
+    ///
+    /// `connection.rs` limits a command to 1 MiB, and a response to 16 MiB.
     pub(crate) fn apply(&mut self, command: &[u8]) -> Bytes {
         if let Some(name) = command.strip_prefix(b"create ") {
             let is_new = self.topics.insert(Bytes::copy_from_slice(name));
