@@ -24,6 +24,7 @@ from process import Died, kill_all
 from programs import Missing, build, limit
 from removed import removed
 from report import Report
+from server import server
 from turns import Turns, add_turn_option
 from upgraded import upgraded, upgraded_alone
 
@@ -98,6 +99,9 @@ def main():
     # A removed controller of Kafka's starts no election, so that quorum would stay without a leader.
     if not options.kafka:
         run_scenario(removed, KafkaController, 3, bootstrap, kind)
+    if turns.takes_next() and "server".startswith(options.only) and not options.kafka:
+        with scenario("server") as directory:
+            server(report, build("kraft_server"), directory)
     report.close()
     return 1 if report.failed else 0
 
