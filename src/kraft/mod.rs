@@ -1,7 +1,7 @@
 //! The metadata quorum (KIP-595, KIP-853): its voters, its elections, and its high watermark.
 //!
 //! Start at [`Replica`], one member of the quorum. The repository's `docs/modules/kraft.md` has the
-//! steps of its host, and `examples/kraft.rs` is a host to copy.
+//! steps of its host, and `examples/kraft_server` is a host to copy.
 //!
 //! The other types are the replica's components. This example has two of them, the voter set and the
 //! leader's state.
@@ -96,7 +96,8 @@
 //! | does not sync a [`Persist`](ReplicaEffect::Persist), or the log before [`flushed`](Replica::flushed), or a snapshot before it reports that | After a crash the replica can vote twice in one epoch, or lack committed records. |
 //! | executes a later effect before a `Persist` is durable | The same. |
 //! | starts an empty disk with its old directory id, or drops damaged records that were flushed | The node votes as if it had its records, and committed ones can be lost. |
-//! | takes a damaged batch for a torn one, and cuts the log there | The same. |
+//! | takes a damaged batch for a torn one, or starts with a log that ends below the offset that it has synced | The same. |
+//! | keeps a connection whose response takes longer than [`request_timeout_ms`](ReplicaConfig::request_timeout_ms) | Later requests wait behind a lost one, and the quorum can stay without a leader. |
 //! | leaves a gap in a crash, as by truncating from the front | The [`Recovery`] refuses the log. |
 //! | gives a later node a bootstrap checkpoint with other voters | There can be two quorums. |
 //! | acknowledges a write by the high watermark, or by its offset without its epoch | It acknowledges a write whose offset another leader's record has taken. |

@@ -134,7 +134,7 @@ struct Context<'a> {
 ///
 /// # A host
 ///
-/// **Copy the repository's `examples/kraft.rs`, and read `docs/modules/kraft.md`.** They have the
+/// **Copy the repository's `examples/kraft_server`, and read `docs/modules/kraft.md`.** They have the
 /// messages, snapshots, restarts and voter changes. This example shows only the life of a write, on
 /// the only voter of a quorum, with a log in memory.
 ///
