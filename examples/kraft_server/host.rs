@@ -275,7 +275,7 @@ impl<D: Disk, R: Random> Host<D, R> {
                 self.download.extend_from_slice(&bytes);
             }
             ReplicaEffect::InstallSnapshot(id) => {
-                let bytes = std::mem::take(&mut self.download);
+                let bytes = std::mem::take(&mut self.download).into();
                 // This also checks the whole snapshot: a corrupt one must not replace the log.
                 let records = control_records(&bytes)?;
                 // Once it is stored, the snapshot replaces the log, which may be longer.
@@ -422,8 +422,18 @@ fn read_batches(disk: &impl Disk, from: i64) -> Result<Vec<LogBatch>> {
     Ok(decode_log_batches(&disk.read_log(from)?).collect::<Result<_, _>>()?)
 }
 
-fn control_records(snapshot: &[u8]) -> Result<Vec<ControlRecord>> {
+fn control_records(snapshot: &Bytes) -> Result<Vec<ControlRecord>> {
+    // The reader verifies only the checksums of data batches, which do not cover their offsets.
+    data_records(snapshot)?;
     Ok(SnapshotReader::open(snapshot)?.control_records()?)
+}
+
+fn data_records(snapshot: &Bytes) -> Result<Vec<Bytes>> {
+    let mut records = Vec::new();
+    for batch in decode_log_batches(snapshot) {
+        records.extend(batch?.values()?);
+    }
+    Ok(records)
 }
 
 fn load_snapshot(disk: &impl Disk, id: OffsetAndEpoch) -> Result<StateMachine> {
@@ -431,11 +441,7 @@ fn load_snapshot(disk: &impl Disk, id: OffsetAndEpoch) -> Result<StateMachine> {
     if id == OffsetAndEpoch::BOOTSTRAP {
         return Ok(StateMachine::default());
     }
-    let mut records = Vec::new();
-    for batch in decode_log_batches(&disk.read_snapshot(id, 0, usize::MAX)?) {
-        records.extend(batch?.values()?);
-    }
-    StateMachine::restore(&records)
+    StateMachine::restore(&data_records(&disk.read_snapshot(id, 0, usize::MAX)?)?)
 }
 
 /// A snapshot is a header with the voters, the state as data batches, and a footer.

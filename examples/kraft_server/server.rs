@@ -151,10 +151,11 @@ impl Server {
             Ok(Event::Response(correlation, response, Some((to, connection))))
         };
         thread::Builder::new().spawn(move || {
-            events.send(call().unwrap_or_else(|error| {
+            let event = call().unwrap_or_else(|error| {
                 log_closed_connection(&*error);
                 Event::Response(correlation, Response::Failed(ErrorCode::BrokerNotAvailable), None)
-            }))
+            });
+            let _has_stopped = events.send(event);
         })?;
         Ok(())
     }

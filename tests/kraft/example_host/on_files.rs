@@ -7,7 +7,7 @@ use super::host::{Disk, Host, Result, Settings, bootstrap, format, voter_node};
 use crate::choices::Choices;
 use crate::seed::seed;
 use bytes::Bytes;
-use kafka_coordination::kraft::log::{decode_log_batches, encode_data_batch};
+use kafka_coordination::kraft::log::{MetadataBatches, decode_log_batches, encode_data_batch};
 use kafka_coordination::kraft::message::LogBatch;
 use kafka_coordination::kraft::voters::VoterSet;
 use kafka_coordination::{Clock, ManualClock, RequestId, SeededRandom, Timestamp};
@@ -164,6 +164,14 @@ fn a_damaged_node_has_all_its_topics_or_refuses_to_start_and_changes_nothing() -
             let (mut changed, index) = (bytes.clone(), choices.below(bytes.len()));
             changed[index] ^= if is_identity(path) { 0x80 } else { 1 << choices.below(8) };
             damaged.extend([Some(changed), Some(bytes[..index].to_vec())]);
+        }
+        // No checksum covers the base offset of a batch.
+        let mut position = 0;
+        for batch in MetadataBatches::new(bytes).flatten() {
+            let mut changed = bytes.clone();
+            changed[position] ^= 0x80;
+            damaged.push(Some(changed));
+            position += batch.bytes.len();
         }
         for content in damaged {
             let mut files = intact.clone();

@@ -27,7 +27,7 @@ fn failure(timeout: Duration, peer: fn(&TcpStream)) -> Box<dyn std::error::Error
 fn a_silent_or_slow_peer_times_out() {
     let trickle = |mut socket: &TcpStream| {
         let bytes = [0, 0, 2, 0].into_iter().chain([0; 512]);
-        for _ in bytes.map_while(|byte| socket.write_all(&[byte]).ok()) {
+        for () in bytes.map_while(|byte| socket.write_all(&[byte]).ok()) {
             thread::sleep(Duration::from_millis(50));
         }
     };
