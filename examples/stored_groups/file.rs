@@ -34,6 +34,8 @@ pub(crate) struct FileStore<D: Disk> {
     disk: D,
     /// A file is compacted when it has doubled, and has grown by this many more bytes.
     slack: u64,
+    /// Whether the file is known to exist. A missing one is then an error, and no empty store.
+    exists: bool,
     /// `None` until a load has succeeded, and after any failure that leaves the header in doubt.
     open: Option<OpenFile<D::File>>,
 }
@@ -47,14 +49,18 @@ struct OpenFile<F> {
 
 impl<D: Disk> FileStore<D> {
     pub(crate) const fn new(disk: D, slack: u64) -> Self {
-        Self { disk, slack, open: None }
+        Self { disk, slack, exists: false, open: None }
     }
 
     /// Replaces the file with one that has only the last value of each key. A load does that too:
     /// after a failed sync or a kill, the system can return bytes that are not on the disk.
     fn compact(&mut self) -> io::Result<(Rows, OpenFile<D::File>)> {
         self.open = None;
-        let rows = self.disk.read()?.map_or_else(|| Ok(Rows::new()), |bytes| decode(&bytes))?;
+        let rows = match self.disk.read()? {
+            Some(bytes) => decode(&bytes)?,
+            None if self.exists => return Err(damaged("it has been removed")),
+            None => Rows::new(),
+        };
         let bytes = encode(rows.iter().map(|(key, value)| (&**key, Some(&**value))));
         let length = HEADER_SIZE + bytes.len() as u64;
         let checksum = crc32c::crc32c(&bytes);
@@ -63,6 +69,7 @@ impl<D: Disk> FileStore<D> {
         self.disk.sync(&mut file)?;
         self.disk.rename()?;
         self.disk.sync_directory()?;
+        self.exists = true;
         Ok((rows, OpenFile { file, length, checksum, compact_at: 2 * length + self.slack }))
     }
 }

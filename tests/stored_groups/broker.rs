@@ -19,7 +19,6 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver};
 
 pub(crate) const SESSION_TIMEOUT_MS: i32 = 15_000;
-pub(crate) const SLACK: u64 = 2000;
 
 /// A mistake that is planted in the store, to show that the checks can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +73,8 @@ impl Machine {
             Inputs { clock, random: Box::new(SeededRandom::new(seed)), image: topics.image() };
         let (writer, jobs) = mpsc::channel();
         let store = ObservedStore {
-            file: FileStore::new(self.groups.clone(), SLACK),
+            file: FileStore::new(self.groups.clone(), 500),
+            disk: self.groups.clone(),
             coverage: Rc::clone(&self.coverage),
             mistake: self.mistake,
             has_downgraded: false,
@@ -91,6 +91,7 @@ impl Machine {
 
 pub(crate) struct ObservedStore {
     file: FileStore<SimulatedDisk>,
+    disk: SimulatedDisk,
     coverage: Coverage,
     mistake: Option<Mistake>,
     /// Whether the last write was that of a downgrade.
@@ -119,7 +120,12 @@ impl Store for ObservedStore {
     fn write(&mut self, changes: &Changes) -> Result<(), WriteError> {
         let rows = changes.iter().filter_map(|(key, row)| Some((key.clone(), row.clone()?)));
         self.has_downgraded = has_tombstone(&rows.collect());
-        match self.file.write(changes) {
+        let newest = self.disk.0.borrow().newest;
+        let result = self.file.write(changes);
+        if self.disk.0.borrow().newest != newest {
+            count(&self.coverage, "a compaction");
+        }
+        match result {
             Err(_) if self.mistake == Some(Mistake::ReportsFailureAsSuccess) => Ok(()),
             result => result.inspect_err(|error| match error {
                 WriteError::NotStored(_) => count(&self.coverage, "a write that is not stored"),

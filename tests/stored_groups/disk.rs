@@ -47,7 +47,8 @@ pub(crate) struct State {
     choices: Choices,
     coverage: Coverage,
     files: BTreeMap<u64, File>,
-    newest: u64,
+    /// The last file that was created.
+    pub(crate) newest: u64,
     /// The file that has the name, and the one that has it after a power failure.
     named: Option<u64>,
     durably_named: Option<u64>,

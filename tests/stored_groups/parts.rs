@@ -58,8 +58,10 @@ fn a_real_file_stays_small_has_one_user_and_is_read_again() {
     }
     assert_eq!(open().err().unwrap().to_string(), "another process uses it");
     drop(store);
-    assert_eq!(open().unwrap().load().unwrap(), Rows::from([(b"key".into(), vec![29])]));
+    let mut store = open().unwrap();
+    assert_eq!(store.load().unwrap(), Rows::from([(b"key".into(), vec![29])]));
     fs::remove_dir_all(directory).unwrap();
+    assert_eq!(store.load().unwrap_err().kind(), ErrorKind::InvalidData);
 }
 
 #[test]

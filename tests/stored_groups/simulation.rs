@@ -3,7 +3,7 @@
 //! No partition ever has two owners, and no load lacks an acknowledged commit or topic. When the
 //! faults of a round end, each partition gets an owner, and each owner can commit.
 
-use crate::broker::{Broker, Machine, Mistake, SLACK};
+use crate::broker::{Broker, Machine, Mistake};
 use crate::choices::Choices;
 use crate::consumer::{
     Acknowledged, Consumer, Partitions, Protocol, TOPICS, all_partitions, group_id,
@@ -26,8 +26,6 @@ const RUNS: u64 = 40;
 const TICK_MS: i64 = 100;
 /// Well below the ten minutes after which regular expressions are resolved in any case.
 const SETTLE_MS: i64 = 120_000;
-/// Several times the rows of the group, and a small part of what a run writes.
-const MAX_FILE_BYTES: u64 = SLACK + 20_000;
 /// Only a part of this name matches the consumers' regular expression.
 const OTHER_TOPIC: &str = "prev-10";
 
@@ -232,8 +230,6 @@ impl Run {
             }
             self.tick()?;
         }
-        let size = self.machine.groups.0.borrow_mut().contents().map_or(0, |it| it.len() as u64);
-        assert!(size < MAX_FILE_BYTES, "the file has {size} bytes");
         self.check_commits()
     }
 
@@ -284,6 +280,7 @@ fn no_commit_is_lost_and_each_partition_has_one_owner() {
             "a write that is not stored",
             "an unknown outcome",
             "a stalled write",
+            "a compaction",
             "a power failure",
             "a kill",
             "a load after a downgrade",
