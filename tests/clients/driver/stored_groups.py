@@ -1,0 +1,135 @@
+"""The example `stored_groups`: one group of two clients and both protocols, through kills and added partitions."""
+
+import socket
+from collections import Counter
+from pathlib import Path
+
+from client import Failed
+from diskless import listen_port
+from hosts import directory
+from kinds import CONFLUENT, JAVA, WORK, Kind
+from launcher import Launcher
+from members import Group, Member
+from ports import free_ports
+from process import Process
+from programs import build
+from report import Report
+
+GROUP, TOPIC = "billing", "orders"
+# Without automatic commits, the offsets are those of the scenario.
+CONFIGS = ["enable.auto.commit=false", "reconnect.backoff.max.ms=200"]
+# The leader of a classic group finds new partitions in its metadata.
+CLASSIC = {JAVA: "metadata.max.age.ms=1000", CONFLUENT: "topic.metadata.refresh.interval.ms=1000"}
+# Too large, empty, of an unknown API, and a JoinGroup that ends early.
+BAD_FRAMES = b"\x7f\xff\xff\xff", b"\0\0\0\0", b"\0\0\0\x08\x7f\0\0\0\0\0\0\0", b"\0\0\0\x0a\0\x0b\0\0\0\0\0\0\0\0"
+
+
+class Example:
+    """The program with a new directory, at an address that it keeps when it is started again."""
+
+    def __init__(self, log: Path) -> None:
+        (self.port,) = free_ports(1)
+        self.address, self._log = f"127.0.0.1:{self.port}", log
+        self._command = [str(build("stored_groups")), directory(WORK, "stored-groups"), str(self.port)]
+        self._start()
+
+    def _start(self) -> None:
+        self._process = Process("the example", self._command, self._log, is_server=True)
+        listen_port(self._process)
+
+    def kill_and_start(self) -> None:
+        self._process.kill()
+        self._start()
+
+    def disconnects_after(self, frame: bytes) -> bool:
+        with socket.create_connection(("127.0.0.1", self.port), timeout=30) as connection:
+            connection.sendall(frame)
+            return connection.recv(1) == b""
+
+    def stop(self) -> None:
+        """Does nothing: the example has no counters, and is killed when the scenario ends."""
+
+
+class Scenario:
+    def __init__(self, report: Report, example: Example, launcher: Launcher) -> None:
+        self._report, self._example, self._launcher = report, example, launcher
+        self._group = Group(None, None)
+        self._partitions, self._offset = 4, 0
+        self._acknowledged: dict[int, int] = {}
+        self._shared: set[tuple[str, int]] = set()
+        client = launcher(CONFLUENT)
+        client.do("create", TOPIC, self._partitions)
+        client.quit()
+
+    def join(self, kind: Kind, protocol: str, command: str = "subscribe", topic: str = TOPIC) -> Member:
+        configs = CONFIGS + ([CLASSIC[kind], "heartbeat.interval.ms=500"] if protocol == "classic" else [])
+        log = self._launcher.log(f"{kind.name}-{protocol}")
+        member = Member(kind, self._launcher.commands[kind], GROUP, protocol, self._example.address, log, configs)
+        member.number = len(self._group.members) + 1
+        self._group.members.append(member)
+        member.do(command, topic)
+        return member
+
+    def leave(self, member: Member) -> None:
+        self._group.leave(member)
+
+    def grow(self) -> None:
+        self._partitions += 4
+        self._group.members[0].do("grow", TOPIC, self._partitions)
+
+    def _shared_now(self) -> set[tuple[str, int]]:
+        owners = Counter(it for member in self._group.members for it in member.assignment())
+        return {partition for partition, count in owners.items() if count > 1}
+
+    def _is_settled(self) -> bool:
+        # The members are asked one after the other, so a partition that moves meanwhile is seen twice, but only once.
+        if shared := self._shared_now():
+            self._shared |= shared & self._shared_now()
+        return self._group.is_balanced((TOPIC, self._partitions)) and self._group.is_stable()
+
+    def check_owners(self, when: str) -> None:
+        if not self._group.until(self._is_settled):
+            raise Failed(f"{when}, the members have {self._group.describe()} of {self._partitions} partitions")
+        self._report.check(f"{when}: each partition has one owner, and none had two", not self._shared, self._shared)
+
+    def commit(self) -> None:
+        for member in self._group.members:
+            self._offset += 1
+            self._acknowledged.update((int(it), self._offset) for _, it in member.do("commit", self._offset))
+
+    def kill(self, when: str) -> None:
+        self._example.kill_and_start()
+        # Java's client retries until the coordinator is back.
+        reader = next(member for member in self._group.members if member.kind == JAVA)
+        found = {int(partition): int(offset) for partition, offset in reader.do("committed", TOPIC, self._partitions)}
+        what = f"killed {when}: {len(self._acknowledged)} partitions have their acknowledged commits"
+        self._report.check(what, found == self._acknowledged, f"{found} instead of {self._acknowledged}")
+
+
+def kills(report: Report, example: Example, launcher: Launcher) -> None:
+    report.check("a bad frame closes its connection", all(map(example.disconnects_after, BAD_FRAMES)))
+    scenario = Scenario(report, example, launcher)
+    for kind in (CONFLUENT, JAVA):
+        scenario.join(kind, "classic")
+    scenario.check_owners("two classic members")
+    scenario.commit()
+    scenario.kill("as a classic group")
+    scenario.grow()
+    scenario.check_owners("partitions are added")
+    scenario.commit()
+
+    newer = [scenario.join(CONFLUENT, "consumer"), scenario.join(JAVA, "consumer", "match", "ord.*")]
+    scenario.check_owners("two members of the consumer protocol join")
+    scenario.commit()
+    scenario.grow()
+    scenario.kill("while partitions are added")
+    scenario.check_owners("after that")
+    scenario.commit()
+
+    for member in reversed(newer):
+        scenario.check_owners(f"before member {member.number} leaves")
+        scenario.leave(member)
+    scenario.kill("directly after the downgrade")
+    scenario.check_owners("after the downgrade")
+    scenario.commit()
+    scenario.kill("at the end")
