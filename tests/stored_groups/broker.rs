@@ -12,6 +12,7 @@ use kafka_coordination::wire::kafka_protocol::messages::{
     ApiKey, RequestHeader, RequestKind, ResponseKind,
 };
 use kafka_coordination::{Clock, ErrorCode, Monotonic, SeededRandom, Timestamp};
+use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -47,6 +48,7 @@ pub(crate) struct Machine {
     pub(crate) groups: SimulatedDisk,
     pub(crate) topics: SimulatedDisk,
     pub(crate) coverage: Coverage,
+    possible_rows: Rc<RefCell<Vec<Rows>>>,
     mistake: Option<Mistake>,
 }
 
@@ -56,7 +58,8 @@ impl Machine {
         groups.0.borrow_mut().skips_syncs = mistake == Some(Mistake::CommitsBeforeSync);
         let topics = SimulatedDisk::new(seed + 2, coverage);
         let time = Arc::new(AtomicI64::new(1_700_000_000_000));
-        Self { time, groups, topics, coverage: Rc::clone(coverage), mistake }
+        let possible_rows = Rc::new(RefCell::new(vec![Rows::new()]));
+        Self { time, groups, topics, possible_rows, coverage: Rc::clone(coverage), mistake }
     }
 
     pub(crate) fn now(&self) -> i64 {
@@ -76,6 +79,7 @@ impl Machine {
             file: FileStore::new(self.groups.clone(), 500),
             disk: self.groups.clone(),
             coverage: Rc::clone(&self.coverage),
+            possible_rows: Rc::clone(&self.possible_rows),
             mistake: self.mistake,
             has_downgraded: false,
         };
@@ -93,6 +97,8 @@ pub(crate) struct ObservedStore {
     file: FileStore<SimulatedDisk>,
     disk: SimulatedDisk,
     coverage: Coverage,
+    /// What a load may return: one state, or two after an unknown outcome.
+    possible_rows: Rc<RefCell<Vec<Rows>>>,
     mistake: Option<Mistake>,
     /// Whether the last write was that of a downgrade.
     pub(crate) has_downgraded: bool,
@@ -102,9 +108,34 @@ fn has_tombstone(rows: &Rows) -> bool {
     store::records(rows).unwrap().iter().any(|(_, value)| value.is_none())
 }
 
+impl ObservedStore {
+    fn observe(&self, changes: &Changes, result: &Result<(), WriteError>) {
+        let mut possible = self.possible_rows.borrow_mut();
+        assert_eq!(possible.len(), 1, "a write follows an unknown outcome without a load");
+        let mut rows = possible[0].clone();
+        for (key, row) in changes.clone() {
+            match row {
+                Some(row) => rows.insert(key, row),
+                None => rows.remove(&key),
+            };
+        }
+        match result {
+            Ok(()) => possible[0] = rows,
+            Err(WriteError::NotStored(_)) => count(&self.coverage, "a write that is not stored"),
+            Err(WriteError::Unknown(_)) => {
+                count(&self.coverage, "an unknown outcome");
+                possible.push(rows);
+            }
+        }
+    }
+}
+
 impl Store for ObservedStore {
     fn load(&mut self) -> io::Result<Rows> {
         let rows = self.file.load()?;
+        let possible = self.possible_rows.replace(vec![rows.clone()]);
+        // A planted mistake has to show in what the consumers get.
+        assert!(self.mistake.is_some() || possible.contains(&rows), "a load returns wrong rows");
         if has_tombstone(&rows) {
             count(&self.coverage, "a load after a downgrade");
         }
@@ -112,26 +143,23 @@ impl Store for ObservedStore {
             return Ok(rows);
         }
         let records = store::records(&rows)?.into_iter();
-        Ok(records
-            .filter_map(|(key, value)| Some((key.into(), [&[0; 8], value?].concat())))
-            .collect())
+        let rows = records.filter_map(|(key, it)| Some((key.into(), [&[0; 8], it?].concat())));
+        Ok(rows.collect())
     }
 
     fn write(&mut self, changes: &Changes) -> Result<(), WriteError> {
         let rows = changes.iter().filter_map(|(key, row)| Some((key.clone(), row.clone()?)));
         self.has_downgraded = has_tombstone(&rows.collect());
         let newest = self.disk.0.borrow().newest;
-        let result = self.file.write(changes);
+        let mut result = self.file.write(changes);
         if self.disk.0.borrow().newest != newest {
             count(&self.coverage, "a compaction");
         }
-        match result {
-            Err(_) if self.mistake == Some(Mistake::ReportsFailureAsSuccess) => Ok(()),
-            result => result.inspect_err(|error| match error {
-                WriteError::NotStored(_) => count(&self.coverage, "a write that is not stored"),
-                WriteError::Unknown(_) => count(&self.coverage, "an unknown outcome"),
-            }),
+        if self.mistake == Some(Mistake::ReportsFailureAsSuccess) {
+            result = Ok(());
         }
+        self.observe(changes, &result);
+        result
     }
 }
 
