@@ -330,6 +330,7 @@ PROVOKED_BY_CLIENTS = {
     "idempotent": LOST_CONNECTIONS,
     "host-memory": LOST_CONNECTIONS,
     "host-objects": LOST_CONNECTIONS,
+    "host-stored-groups": LOST_CONNECTIONS,
     "diskless-directory": LATE_LEASE,
     "diskless-retention": [*LOST_CONNECTIONS, *LATE_LEASE],
     "diskless-compaction": [*KILLED_STREAMS, *LATE_LEASE],

@@ -30,6 +30,7 @@ import rolling
 import scenarios
 import share
 import standalone
+import stored_groups
 import streams
 import streams_groups
 import table
@@ -262,6 +263,8 @@ def with_files(run_scenario, kinds, options, program):
                 run_scenario("diskless-compaction", word_count.compaction, flags=["--compact"], start=on_directory)
             run_scenario("diskless-s3", diskless.takeovers, transformers, start=on_s3)
             run_scenario("refusals-diskless", refusals.of_diskless, transformers, start=holding)
+    if is_example and JAVA in kinds and CONFLUENT in kinds:
+        run_scenario("host-stored-groups", stored_groups.kills, start=stored_groups.Example)
 
 
 def arguments():

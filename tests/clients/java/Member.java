@@ -9,10 +9,13 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.regex.Pattern;
+import java.util.stream.Collectors;
+import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewPartitions;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
@@ -52,6 +55,8 @@ public final class Member {
                 }
             }
             case "grow" -> grow(words[1], Integer.parseInt(words[2]));
+            case "commit" -> commit(Long.parseLong(words[1]));
+            case "committed" -> printCommitted(words[1], Integer.parseInt(words[2]));
             case "state" -> printState();
             default -> throw new IllegalArgumentException("unknown command " + words[0]);
         }
@@ -75,6 +80,22 @@ public final class Member {
                     "record %s %d %d %s%n", record.topic(), record.partition(), record.offset(), record.value());
             }
         }
+    }
+
+    private void commit(long offset) {
+        Map<TopicPartition, OffsetAndMetadata> offsets = new HashMap<>();
+        consumer.assignment().forEach(partition -> offsets.put(partition, new OffsetAndMetadata(offset)));
+        consumer.commitSync(offsets);
+        offsets.keySet().forEach(it -> System.out.printf("assigned %s %d%n", it.topic(), it.partition()));
+    }
+
+    private void printCommitted(String topic, int count) {
+        var partitions = IntStream.range(0, count).mapToObj(index -> new TopicPartition(topic, index));
+        consumer.committed(partitions.collect(Collectors.toSet())).forEach((partition, committed) -> {
+            if (committed != null) {
+                System.out.printf("found %d %d%n", partition.partition(), committed.offset());
+            }
+        });
     }
 
     private void grow(String topic, int partitions) throws Exception {

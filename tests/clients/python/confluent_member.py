@@ -2,7 +2,7 @@
 
 import sys
 
-from confluent_kafka import Consumer
+from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions
 
 import member
@@ -38,6 +38,11 @@ class Member:
 
     def assignment(self):
         return ((partition.topic, partition.partition) for partition in self._consumer.assignment())
+
+    def commit(self, offset: int) -> list[tuple[str, int]]:
+        offsets = [TopicPartition(*partition, offset) for partition in self.assignment()]
+        results = self._consumer.commit(offsets=offsets, asynchronous=False)
+        return [(it.topic, it.partition) for it in results if it.error is None]
 
     def grow(self, topic, partitions):
         admin = AdminClient(self._broker)

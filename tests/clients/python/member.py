@@ -29,6 +29,9 @@ def _execute(consumer, words):
                 print("assigned", topic, partition)
         case ["grow", topic, partitions]:
             consumer.grow(topic, int(partitions))
+        case ["commit", offset]:
+            for topic, partition in consumer.commit(int(offset)):
+                print("assigned", topic, partition)
         case ["state"]:
             print("found", consumer.state())
         case _:
