@@ -76,6 +76,9 @@ class Client:
             elif word == "failed":
                 raise Failed(f"{self._begun}: {rest}")
 
+    def signal(self, number: int) -> None:
+        self._process.signal(number)
+
     def quit(self):
         self._process.send_line("quit")
         if (code := self._process.ended(20)) != 0:

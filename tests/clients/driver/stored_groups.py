@@ -1,5 +1,6 @@
 """The example `stored_groups`: one group of two clients and both protocols, through kills and added partitions."""
 
+import signal
 import socket
 from collections import Counter
 from pathlib import Path
@@ -73,6 +74,16 @@ class Scenario:
     def leave(self, member: Member) -> None:
         self._group.leave(member)
 
+    def downgrade_and_kill(self, last: Member) -> None:
+        """The classic members are suspended, so that only the stored records can tell them of the rebalance."""
+        classic = [member for member in self._group.members if member is not last]
+        for member in classic:
+            member.signal(signal.SIGSTOP)
+        self.leave(last)
+        self._example.kill_and_start()
+        for member in classic:
+            member.signal(signal.SIGCONT)
+
     def grow(self) -> None:
         self._partitions += 4
         self._group.members[0].do("grow", TOPIC, self._partitions)
@@ -126,10 +137,9 @@ def kills(report: Report, example: Example, launcher: Launcher) -> None:
     scenario.check_owners("after that")
     scenario.commit()
 
-    for member in reversed(newer):
-        scenario.check_owners(f"before member {member.number} leaves")
-        scenario.leave(member)
-    scenario.kill("directly after the downgrade")
-    scenario.check_owners("after the downgrade")
+    scenario.leave(newer[1])
+    scenario.check_owners("one of them leaves")
+    scenario.downgrade_and_kill(newer[0])
+    scenario.check_owners("killed directly after the downgrade")
     scenario.commit()
     scenario.kill("at the end")
