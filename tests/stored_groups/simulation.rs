@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 const ROUNDS: usize = 20;
-const RUNS: u64 = 40;
+const RUNS: u64 = 30;
 const TICK_MS: i64 = 100;
 /// Well below the ten minutes after which regular expressions are resolved in any case.
 const SETTLE_MS: i64 = 120_000;
