@@ -4,7 +4,7 @@ use crate::broker::{Broker, SESSION_TIMEOUT_MS};
 use crate::choices::Choices;
 use kafka_coordination::group::protocol::{Assignment, Subscription, TopicPartitions};
 use kafka_coordination::group_record::{List, Text};
-use kafka_coordination::metadata::{ClusterImage, MetadataImage};
+use kafka_coordination::metadata::{ClusterImage, MetadataImage, TopicView};
 use kafka_coordination::wire::kafka_protocol::messages::{
     ApiKey, ConsumerGroupHeartbeatRequest, GroupId, HeartbeatRequest, JoinGroupRequest,
     JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest, ResponseKind, SyncGroupRequest,
@@ -33,7 +33,7 @@ pub(crate) fn group_id() -> GroupId {
 }
 
 pub(crate) fn all_partitions(image: &ClusterImage) -> Partitions {
-    let count = |name| image.topic_by_name(name).map_or(0, |topic| topic.partition_count());
+    let count = |name| image.topic_by_name(name).map_or(0, TopicView::partition_count);
     TOPICS.into_iter().flat_map(|name| (0..count(name)).map(move |it| (name, it))).collect()
 }
 
@@ -64,6 +64,8 @@ pub(crate) struct Consumer {
     pub(crate) owned: Partitions,
     /// When it has sent the last commit that was acknowledged.
     pub(crate) committed_at: i64,
+    /// An error that would reach the application.
+    pub(crate) fatal_error: Option<ErrorCode>,
     id: StrBytes,
     epoch: i32,
     phase: Phase,
@@ -84,6 +86,7 @@ impl Consumer {
             protocol,
             owned: Partitions::new(),
             committed_at: 0,
+            fatal_error: None,
             id: id.into(),
             epoch: 0,
             phase: Phase::Join,
@@ -273,7 +276,7 @@ impl Consumer {
             ErrorCode::NotCoordinator
             | ErrorCode::CoordinatorNotAvailable
             | ErrorCode::CoordinatorLoadInProgress => self.retry(),
-            error => panic!("a consumer gets the fatal error {error:?}: {self:?}"),
+            error => self.fatal_error = Some(error),
         }
     }
 

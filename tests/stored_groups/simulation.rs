@@ -106,6 +106,9 @@ impl Run {
         for consumer in &mut self.consumers {
             consumer.step(broker, now, &mut self.choices, &mut self.acknowledged);
         }
+        if let Some(consumer) = self.consumers.iter().find(|it| it.fatal_error.is_some()) {
+            return Err(format!("a consumer gets a fatal error: {consumer:#?}"));
+        }
         self.consumers.retain(|consumer| !consumer.is_gone());
         let owned = self.consumers.iter().map(|consumer| consumer.owned.len()).sum::<usize>();
         if owned != self.owned().len() {
