@@ -50,9 +50,10 @@
 //!     let (mut reads, mut partitions) = (Vec::new(), Vec::new());
 //!     for requested in cache.visit(&context) {
 //!         let data = PartitionData::default().with_partition_index(requested.partition);
+//!         let has_its_id = [TopicId::ZERO, ORDERS].contains(&requested.topic_id);
 //!         let error = match requested.topic.map(|name| name.as_str()) {
 //!             None => ErrorCode::UnknownTopicId,
-//!             Some("orders") if [TopicId::ZERO, ORDERS].contains(&requested.topic_id) => ErrorCode::None,
+//!             Some("orders") if has_its_id => ErrorCode::None,
 //!             // The session has the name of a topic that was deleted.
 //!             Some("orders") => ErrorCode::InconsistentTopicId,
 //!             Some(_) => ErrorCode::UnknownTopicOrPartition,
