@@ -6,7 +6,7 @@ use crate::event::Event;
 use crate::message::{downgraded, summary};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::Correlation;
-use kafka_coordination::kraft::message::{Request, Response};
+use kafka_coordination::kraft::message::{Answer, PartitionAnswer, Request, Response};
 
 impl Cluster {
     pub(crate) fn send(
@@ -16,11 +16,17 @@ impl Cluster {
         correlation: Correlation,
         request: Request,
     ) {
-        // Unlike the crate, Kafka starts no election once its log has its removal.
-        let sender = &self.nodes[from];
-        if matches!(request, Request::Vote(_)) && sender.behaves_like_kafka() && !sender.is_voter()
+        // Unlike the crate, Kafka starts no election once its log has its removal. So no peer gets
+        // the request, and a rejection lets the sender go on fetching.
+        if let Request::Vote(vote) = &request
+            && !self.nodes[from].starts_elections()
+            && self.nodes[from].behaves_like_kafka()
         {
-            return;
+            let error = ErrorCode::None;
+            let partition =
+                Some(PartitionAnswer { error, leader_id: None, epoch: vote.epoch, body: false });
+            let rejection = Response::Vote(Answer { error, partition, nodes: Vec::new() });
+            return self.respond(to, from, correlation, &rejection);
         }
         self.trace_event(|_| format!("send    {from} -> {to}: {}", summary(&request)));
         // The older of the two nodes' software releases decides the request version.

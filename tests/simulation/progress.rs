@@ -9,8 +9,8 @@
 //!
 //! - A commit while the cluster is in the state of a [`Limit`].
 //! - That a node catches up if it keeps restarting or cannot flush, since it cannot store the records.
-//! - That an observer finds a new leader in time if some of its links are cut. No leader announces
-//!   itself to an observer, which asks bootstrap servers at random, so any bound would fail by chance.
+//! - That a node outside the voters finds a new leader if some of its peers do not respond. No leader
+//!   announces itself to it. It asks bootstrap servers at random, or only the voters of its own log.
 //! - That a download ends although its snapshot is deleted. The hosts keep their snapshots and logs
 //!   once the faults last, as the guide demands for the time of a download.
 //! - That elections end for good while messages are lost. Two losses in a row can outlast check-quorum.
@@ -171,7 +171,9 @@ fn must_catch_up(cluster: &Cluster, lasting: &LastingFaults, node: &Node, leader
     );
     let finds_leader = is_voter_of(leader, node)
         || node.state.leader == Some(leader.id())
-        || (0..cluster.nodes.len()).all(|peer| lasting.connects(node.index, peer));
+        || (0..cluster.nodes.len()).all(|peer| {
+            lasting.connects(node.index, peer) && cluster.fault_of(peer) != NodeFault::Down
+        });
     // A leader that cannot commit does not learn the high watermark.
     can_store
         && lasting.connects(node.index, leader.index)
