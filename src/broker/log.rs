@@ -333,7 +333,7 @@ impl PartitionLog {
     /// returns stored batches within the host's byte limits, starting with the batch that contains
     /// the first offset, or with the next batch after a gap. Batches outside the range and a partial
     /// last batch are cut off, without a copy. A log that is not open in a `Replication` leaves out an
-    /// empty batch of data unless it is the last, which copies the others. Missing batches count as
+    /// empty batch unless it is the last, which copies the others. Missing batches count as
     /// compacted, with a warning if no compaction was [reported](Self::retain_aborted). After
     /// [`WriteQueue::open`](super::WriteQueue::open) they are a fault.
     ///

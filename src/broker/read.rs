@@ -63,9 +63,9 @@ impl ReadLimits {
     /// the error, which is `CORRUPT_MESSAGE`. So are those before missing or foreign batches, whose
     /// error is `KAFKA_STORAGE_ERROR`. After an error, discard what was kept.
     ///
-    /// Deviation: without `keeps_empty_batches`, an empty batch of data is kept only as the last one,
-    /// where it moves the consumer's position. Compaction keeps more of them than in Kafka, and
-    /// kafka-go panics at two.
+    /// Deviation: without `keeps_empty_batches`, an empty batch is kept only as the last one, where it
+    /// moves the consumer's position. Compaction keeps more of them than in Kafka, and kafka-go panics
+    /// at two. With `read_committed`, aiokafka and kafka-python fail at an empty marker.
     pub(crate) fn select(
         &self,
         log: &PartitionLog,
@@ -157,12 +157,13 @@ fn read_first(bytes: &[u8]) -> Result<BatchSummary, RecordBatchError> {
     (needed <= available).then_some(batch).ok_or(RecordBatchError::Incomplete { needed, available })
 }
 
-/// Whether compaction has removed all records of a batch that is no marker.
+/// Whether compaction has removed all records of a batch. Such a marker no longer says whether it
+/// aborts, so no consumer can use it.
 #[inline]
-fn is_empty_data(batch: &BatchSummary, bytes: &[u8]) -> bool {
+fn is_empty(batch: &BatchSummary, bytes: &[u8]) -> bool {
     batch.size_bytes as usize == BATCH_HEADER_SIZE
         && batch.base_offset.is_some()
-        && BatchHeader::read_fields(bytes).is_ok_and(|(it, _)| it.count == 0 && !it.is_control)
+        && BatchHeader::read_fields(bytes).is_ok_and(|(it, _)| it.count == 0)
 }
 
 struct Scan<'a> {
@@ -198,7 +199,7 @@ impl Scan<'_> {
             if let Err(stop) = self.add(&batch, bytes) {
                 break Some(stop);
             }
-            if !self.limits.keeps_empty_batches && is_empty_data(&batch, bytes) {
+            if !self.limits.keeps_empty_batches && is_empty(&batch, bytes) {
                 self.last_empty = Some(buffer.slice(kept.end..end));
                 if !kept.is_empty() {
                     keep(buffer.slice(kept));

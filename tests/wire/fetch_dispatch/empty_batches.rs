@@ -33,14 +33,15 @@ fn filled(mut host: Host) -> Host {
 }
 
 #[test]
-fn a_consumer_gets_an_empty_batch_of_data_only_as_the_last_of_a_response() {
+fn a_consumer_gets_an_empty_batch_only_as_the_last_of_a_response() {
     for mut host in hosts().map(filled) {
         for per_buffer in [1, 2, 3, 10] {
             let buffers: Vec<Bytes> =
                 batches().chunks(per_buffer).map(|it| it.concat().into()).collect();
             for (offset, max_bytes, expected) in [
-                (0, 9_999, &[0, 3, 6, 7, 9][..]),
-                (1, 9_999, &[3, 6, 7, 9]),
+                (0, 9_999, &[0, 3, 6, 9][..]),
+                (1, 9_999, &[3, 6, 9]),
+                (7, 9_999, &[9]),
                 (8, 9_999, &[9]),
                 (0, 400, &[0, 3]),
                 (0, 399, &[0, 2]),
@@ -53,6 +54,30 @@ fn a_consumer_gets_an_empty_batch_of_data_only_as_the_last_of_a_response() {
                 host.pass_with(&mut fetch, |_, _| buffers.clone());
                 assert_eq!(offsets(&host.finish(fetch)), [expected], "{offset} {max_bytes}");
             }
+        }
+    }
+}
+
+/// With `read_committed`, aiokafka and kafka-python fail at one of them.
+#[test]
+fn empty_markers_are_left_out_unless_one_ends_the_response() {
+    let marker = |offset| emptied(&abort(offset, 7));
+    for mut host in hosts() {
+        for batch in [marker(0), marker(1), batch(2, 200), marker(3), marker(4), batch(5, 200)] {
+            host.append(ORDERS, 0, batch);
+        }
+        for isolation_level in [0, 1] {
+            let request = request(12, &[from(ORDERS, 0, 0)]).with_isolation_level(isolation_level);
+            assert_eq!(offsets(&host.serve(12, request)), [[2, 5]]);
+        }
+        for offset in [6, 7] {
+            host.append(ORDERS, 0, marker(offset));
+        }
+        for (offset, expected) in [(0, &[2, 5, 7][..]), (6, &[7])] {
+            assert_eq!(
+                offsets(&host.serve(12, request(12, &[from(ORDERS, 0, offset)]))),
+                [expected]
+            );
         }
     }
 }
@@ -77,7 +102,7 @@ fn a_replica_gets_each_empty_batch() {
 
 #[test]
 fn a_host_without_dispatch_leaves_out_the_same_batches_unless_it_has_replicas() {
-    let expected = [vec![0, 3, 6, 7, 9], (0..10).collect()];
+    let expected = [vec![0, 3, 6, 9], (0..10).collect()];
     for (mut host, expected) in hosts().map(filled).into_iter().zip(expected) {
         let all = batches();
         let log = &host.log(ORDERS, 0).state;

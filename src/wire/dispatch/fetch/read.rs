@@ -270,7 +270,7 @@ impl FetchExchange {
     /// | the buffers have | result |
     /// | --- | --- |
     /// | batches before or beyond the [offsets](BatchRead::offsets), or more bytes than fit | These are left out, and no further buffer is taken. |
-    /// | empty batches of data, which compaction has left | Up to version 12, a consumer gets one only as the last batch of its response. |
+    /// | empty batches and markers, which compaction has left | Up to version 12, a consumer gets one only as the last batch of its response. |
     /// | fewer batches than there are, as at the end of a segment | The fetch is ready, and the client asks for the rest. |
     /// | a damaged header or a partial batch | The batches before it are returned. If there are none, or if batches are out of order, the partition gets `CORRUPT_MESSAGE` and an error is logged. A partial first batch is no error without [`min_one_batch`](BatchRead::min_one_batch). |
     /// | no batch for the first offset, or in a read by size a batch that skips offsets | The batches before the gap are returned. If there are none, and the log is [known to have no gap](Self::available) there, the partition gets `KAFKA_STORAGE_ERROR` and an error is logged. |
