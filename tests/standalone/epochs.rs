@@ -2,6 +2,7 @@
 
 use crate::client::{PRODUCE, batch, error, metadata, produce, text};
 use crate::host::{Host, config};
+use crate::topic_client::{DELETE_RECORDS, delete_records};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::dispatch::{Operation, Resource};
 use kafka_coordination::wire::kafka_protocol::messages::{
@@ -27,6 +28,10 @@ fn end_of(response: &OffsetForLeaderEpochResponse) -> Result<(i32, i64), ErrorCo
     }
 }
 
+fn end(host: &mut Host, epoch: i32) -> Result<(i32, i64), ErrorCode> {
+    end_of(&host.request(4, query("orders", 0, -1, epoch)))
+}
+
 fn leader_epoch(host: &mut Host) -> i32 {
     host.request(12, metadata("orders")).topics[0].partitions[0].leader_epoch
 }
@@ -34,7 +39,6 @@ fn leader_epoch(host: &mut Host) -> i32 {
 #[test]
 fn each_epoch_up_to_the_current_one_ends_at_the_high_watermark() {
     let mut host = Host::with_orders(config());
-    let end = |host: &mut Host, epoch| end_of(&host.request(4, query("orders", 0, -1, epoch)));
     for high_watermark in [2, 4] {
         host.produce("orders", 0, batch(&["a", "b"])).unwrap();
         let current = leader_epoch(&mut host);
@@ -44,6 +48,35 @@ fn each_epoch_up_to_the_current_one_ends_at_the_high_watermark() {
         }
         assert_eq!([-1, current + 1].map(|it| end(&mut host, it)), [Ok((-1, -1)); 2]);
         host.reload();
+    }
+}
+
+#[test]
+fn an_epoch_from_before_its_topic_ends_at_the_log_start_offset() {
+    let mut host = Host::with_orders(config());
+    host.reload();
+    host.reload();
+    host.remove_topic("orders");
+    host.add_topic("orders", 1, &[]);
+    host.produce("orders", 0, batch(&["a", "b", "c", "d"])).unwrap();
+    assert_eq!(leader_epoch(&mut host), 3);
+    for start in [0, 2] {
+        host.request(DELETE_RECORDS, delete_records("orders", 0, start));
+        let ends = [0, 1, 2, 3].map(|it| end(&mut host, it));
+        assert_eq!(ends, [(0, 4), (1, start), (2, start), (3, 4)].map(Ok));
+    }
+}
+
+/// A group may have committed that epoch with the offset 0, and then have kept it for later offsets.
+#[test]
+fn an_epoch_in_which_a_topic_was_still_empty_ends_at_the_high_watermark() {
+    for checkpoint_writes in [1, 100] {
+        let mut config = config();
+        config.checkpoint_writes = checkpoint_writes;
+        let mut host = Host::with_orders(config);
+        host.reload();
+        host.produce("orders", 0, batch(&["a", "b"])).unwrap();
+        assert_eq!(end(&mut host, 1), Ok((1, 2)));
     }
 }
 

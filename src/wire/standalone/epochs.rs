@@ -31,13 +31,23 @@ impl Broker {
 }
 
 /// Deviation: each epoch ends at the high watermark, and in Kafka where the next begins. No committed batch
-/// is ever truncated here, so no position is invalid, whichever epoch a client has committed with it.
+/// is ever truncated here, so a position in this topic is valid, whichever epoch a client has committed with
+/// it. The cost is that a position in a deleted topic of the same name is recognized only by an epoch from
+/// before the new topic, and only until the next load. Otherwise its consumer skips records.
 fn end_of_epoch(logs: &Logs, query: EpochQuery<'_>) -> Result<Option<OffsetAndEpoch>, ErrorCode> {
     let partition = logs.partition(query.topic, query.partition);
     let log = &partition.ok_or(ErrorCode::UnknownTopicOrPartition)?.log;
     let own_epoch = log.leader_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
     check_leader_epoch(query.current_leader_epoch, own_epoch)?;
-    // A batch that is only queued may never be stored, so the log ends at its high watermark.
-    let end = OffsetAndEpoch::new(log.high_watermark(), query.leader_epoch);
+    let is_new = logs.topic(query.topic).is_some_and(|it| it.epoch == own_epoch);
+    // The position is from a deleted topic, so its consumer has read nothing of this one. Some clients
+    // commit the epoch 0 with any offset.
+    let end_offset = if is_new && (1..own_epoch).contains(&query.leader_epoch) {
+        log.start_offset()
+    } else {
+        // A batch that is only queued may never be stored, so the log ends at its high watermark.
+        log.high_watermark()
+    };
+    let end = OffsetAndEpoch::new(end_offset, query.leader_epoch);
     Ok((0..=own_epoch).contains(&query.leader_epoch).then_some(end))
 }

@@ -47,6 +47,8 @@ pub(super) struct Topic {
     pub(super) validator: LogValidator,
     pub(super) log_config: LogConfig,
     pub(super) partitions: Vec<Partition>,
+    /// The epoch in which it was created, or that of the checkpoint which it was loaded from.
+    pub(super) epoch: i32,
 }
 
 impl Topic {
@@ -135,8 +137,12 @@ impl Logs {
         }
     }
 
+    pub(super) fn topic(&self, name: &str) -> Option<&Topic> {
+        self.topics.0.get(&self.image.topic_by_name(name)?.id())
+    }
+
     pub(super) fn partition(&self, topic: &str, index: i32) -> Option<&Partition> {
-        self.topics.0.get(&self.image.topic_by_name(topic)?.id())?.partition(index)
+        self.topic(topic)?.partition(index)
     }
 
     pub(super) fn log(&mut self, key: LogKey) -> Option<&mut PartitionLog> {
@@ -168,7 +174,9 @@ impl Logs {
                 let config = self.topic_config(&configs);
                 let validator = LogValidator::from(&config);
                 let log_config = config.log_config();
-                let topic = Topic { name, configs, validator, log_config, partitions: Vec::new() };
+                let epoch = self.epoch;
+                let topic =
+                    Topic { name, configs, validator, log_config, partitions: Vec::new(), epoch };
                 self.topics.0.insert(id, topic);
                 self.add_partitions(id, partitions, &mut delta)?;
             }
