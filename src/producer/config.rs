@@ -85,11 +85,11 @@ impl ProducerConfig {
     /// - A [limit](Self::with_producers_max) of 100,000 producers in each partition, which take
     ///   about 20 MB. Beyond it, the producers that have been idle for longest are evicted.
     ///
-    /// The second setting has a cost if a topic is deleted and created again while a producer
-    /// writes to it. Java's client then starts a new epoch and goes on, but librdkafka reports a
-    /// fatal error to its application. A host should set [`FirstSequence::Any`] if it closes the
-    /// connection in place of responding that a partition is unknown, or if it uses
-    /// `wire::dispatch::ProduceOrder`.
+    /// The second setting has two costs. If a topic is deleted and created again while a producer
+    /// writes to it, Java's client goes on, but librdkafka and aiokafka deliver nothing more. If the
+    /// first batch for an empty log fails for good, as when it is too large, aiokafka fails all later
+    /// records. A host should set [`FirstSequence::Any`] if it closes the connection in place of
+    /// responding that a partition is unknown, or if it uses `wire::dispatch::ProduceOrder`.
     ///
     /// A host with untrusted clients also sets a random [hash seed](Self::with_hash_seed).
     pub fn recommended() -> Self {

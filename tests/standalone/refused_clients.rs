@@ -95,6 +95,11 @@ fn no_batch_of_a_new_epoch_overtakes_one_that_java_has_renumbered() {
 }
 
 #[test]
+fn a_lost_response_behind_a_first_record_that_is_too_large_repeats_nothing() {
+    refusal_cases::lost_response_behind_large_record::<Standalone>();
+}
+
+#[test]
 fn no_batch_with_a_new_topic_id_overtakes_one_with_the_old() {
     refusal_cases::new_topic_id::<Standalone>();
     refusal_cases::new_topic_id::<Standalone<true>>();

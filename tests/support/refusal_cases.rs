@@ -201,6 +201,22 @@ pub(crate) fn renumbered_batch<B: Broker>() {
     }
 }
 
+/// Both clients give up their first record, and send the batch behind it again in a new epoch, since its
+/// response is lost. No log could detect that retry, so the first attempt must not have been stored.
+pub(crate) fn lost_response_behind_large_record<B: Broker>() {
+    for library in [Library::Java, Library::Librdkafka] {
+        let mut run = Run::<B>::new(library);
+        run.producer.send_oversized(0, DELIVERY_TIMEOUT_MS);
+        run.queue(1, false);
+        run.send();
+        let first = run.responses.pop_front().unwrap();
+        run.producer.handle_response(BROKER, |_| first, run.now);
+        run.responses.pop_front().unwrap();
+        run.producer.handle_disconnect(BROKER, run.now);
+        run.assert_goes_on(&[], &[1]);
+    }
+}
+
 /// Java's metadata gets the new id between two requests that are in flight together.
 pub(crate) fn new_topic_id<B: Broker>() {
     for is_refused_before_deletion in [false, true] {

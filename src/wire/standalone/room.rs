@@ -99,6 +99,7 @@ impl Broker {
     pub(super) fn await_room(&mut self, connection: &mut Connection, arrival: Arrival) -> bool {
         let limit = self.reached_queue_limit();
         // A client that has reconnected must not overtake the requests of its former connection.
+        // That holds only for those that the host has passed on.
         let is_next = self.room.waits.first().is_none_or(|(first, _)| arrival <= *first);
         if limit.is_none() && is_next {
             self.room.end_wait(connection);

@@ -40,8 +40,8 @@ const MAX_FAILURES: usize = 1024;
 /// | any other error | `NOT_ENOUGH_REPLICAS`, if the log does not know the producer. Any other log rejects a gap by itself |
 /// | a topic id that was unknown | `UNKNOWN_TOPIC_ID` in such a log, whichever topic the batch is for |
 ///
-/// That costs one retry to a client that has given the failed batch up. A topic has one order under its name
-/// and under each id that it has had.
+/// That costs one retry to a client that has given the failed batch up, and sarama up to 1.46 can fail valid
+/// records instead. A topic has one order under its name and under each id that it has had.
 ///
 /// [`begin`](Self::begin) a request, run its calls, and [`end`](Self::end) it before the next
 /// begins. A wait for a [commit](crate::wire::dispatch::Call::Commit) or for replication may come
@@ -251,6 +251,8 @@ impl ProduceOrder {
         self.failures.remove(&unknown_id_key);
         let error = exchange.append_result(position).filter(|it| *it != ErrorCode::None);
         let Some(code) = error else { return };
+        // Also if no client sends this batch again: Java and librdkafka then move the next one to a new
+        // epoch, and would repeat it if it were stored and its response were lost.
         let mut failure = Refusal::of_any_error(sequence, code, now);
         // A batch that has only waited does not extend the wait of a client that never retries.
         if exchange.write_at(position).is_some_and(|it| it.is_after_refusal)
