@@ -23,6 +23,7 @@ mod events;
 mod hash;
 #[path = "../support/heap.rs"]
 mod heap;
+mod key_table;
 #[path = "../support/late_writes.rs"]
 mod late_writes;
 mod limits;

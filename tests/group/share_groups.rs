@@ -1,6 +1,7 @@
 //! Share groups: their limits, their closing, and their invariants over random operations.
 //!
-//! 1. The live state equals the replay of the log, whole or compacted.
+//! 1. The live state equals the replay of the log, whole, compacted, or as the last value of each
+//!    key in any order.
 //! 2. Member epoch ≤ assignment epoch ≤ group epoch, and none decreases while the group exists.
 //! 3. Each member has a session timer.
 //! 4. A member gets only partitions that it subscribes to, and that were initialized.
@@ -19,6 +20,7 @@
 mod share_host;
 
 use crate::events::{events, without_host_mistakes};
+use crate::key_table::table_records;
 use crate::seed;
 use crate::share_group_host::{Host, compacted, heartbeat};
 use kafka_coordination::broker::{
@@ -354,7 +356,8 @@ impl Model {
         let partitions = initialized(&mut self.host);
         let committed =
             &self.host.records[..usize::try_from(self.host.log.high_watermark()).unwrap()];
-        for log in [committed.to_vec(), compacted(committed)] {
+        let table = table_records(committed, self.next_id).into_iter().cloned().collect();
+        for log in [committed.to_vec(), compacted(committed), table] {
             let mut loaded = Host::new(config());
             loaded.reload(log);
             loaded.run(|_, _| {});

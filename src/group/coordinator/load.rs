@@ -16,12 +16,23 @@ use crate::group::streams::Streams;
 use crate::group_record::{GroupMetadataValue, GroupRecord, GroupRecordError, Text};
 
 impl GroupCoordinator {
-    /// Replays the next record of the partition, in log order. Once the partition is
-    /// [loaded](Self::loaded_at), records are ignored. O(bytes).
+    /// Replays the next record of the partition, in log order. After [`loaded_at`](Self::loaded_at),
+    /// records are ignored with a warning: each load needs a new coordinator. O(bytes).
     ///
-    /// Any result of compaction is valid input: with or without superseded records and tombstones,
-    /// and even if the log is compacted while it is read. The host of a compacted log should call
-    /// [`replay_at`](Self::replay_at) instead.
+    /// The log may be compacted as Kafka does it, even while it is read. That keeps each tombstone
+    /// for a day. The host of a compacted log should call [`replay_at`](Self::replay_at) instead.
+    ///
+    /// # A table of keys
+    ///
+    /// A host without transactional offsets may keep only the last value of each key, if it stores
+    /// each write atomically. A tombstone deletes its key. The keys may be replayed in any order, and
+    /// each load may number the records anew.
+    ///
+    /// One tombstone has to stay. It alone shows that a group was downgraded to the classic protocol
+    /// and must rebalance, so without it partitions can have no consumer, or two. It is a tombstone of
+    /// [`ConsumerGroupMetadata`](GroupRecord::ConsumerGroupMetadata) that is directly followed, in the
+    /// same write, by a [`GroupMetadata`](GroupRecord::GroupMetadata) value of the same group. Keep it
+    /// as long as that value, and replay it directly before that value, at adjacent offsets.
     ///
     /// # Errors
     /// [`GroupRecordError`]. Nothing changed; continue with the next record. [`stats`](Self::stats)
@@ -131,7 +142,7 @@ impl GroupCoordinator {
     }
 
     /// Reports that the partition was read up to `log_end_offset`, and is committed up to
-    /// `high_watermark`. Further records are ignored.
+    /// `high_watermark`. Further records are ignored with a warning.
     ///
     /// A new leader's high watermark is often below its log end offset, and a second failover can
     /// still lose the records in between. So until [`committed`](Self::committed) reports

@@ -33,6 +33,7 @@ fn operation(clients: Range<usize>) -> impl Strategy<Value = Op> {
         3 => prop::bool::weighted(0.8).prop_map(Op::ResolveRegexes),
         1 => any::<u8>().prop_map(Op::ChangeTopic),
         2 => any::<u64>().prop_map(Op::Failover),
+        1 => any::<u64>().prop_map(Op::LoadTable),
         1 => any::<u8>().prop_map(Op::DeleteGroup),
         1 => Just(Op::ExpireOffsets),
         3 => Just(Op::Converge),
@@ -58,6 +59,7 @@ fn small_group_operation() -> impl Strategy<Value = Op> {
         3 => any::<u8>().prop_map(Op::WriteFails),
         3 => Just(Op::AdvanceHighWatermark),
         3 => any::<u64>().prop_map(Op::Failover),
+        2 => any::<u64>().prop_map(Op::LoadTable),
     ]
 }
 

@@ -6,7 +6,8 @@
 //! - GN-1: no partition has two owners.
 //! - GN-2: if nothing changes any more and members follow their assignments, each converges to its
 //!   target assignment.
-//! - GN-3: a group equals the replay of its log, also after compaction.
+//! - GN-3: a group equals the replay of its log, also after compaction, and that of the last value
+//!   of each key in any order.
 //! - GN-4: a failed write is rolled back completely, in groups and in timeouts.
 //! - GN-5: a rejected request writes nothing.
 //! - GN-6: member epoch <= assignment epoch <= group epoch. The last two never decrease.
@@ -79,6 +80,7 @@ mod invariants;
 mod plain_offsets;
 mod simulation;
 mod snapshot;
+mod table_loads;
 
 pub(crate) use gaps::run_case;
 pub(crate) use invariants::fraction_of_cases;

@@ -1,6 +1,8 @@
 //! The log of the simulation: appends, replication, and the steps of a load.
 
 use super::{COMMIT_TIMEOUT_MS, Fault, GROUPS, Simulation};
+use crate::events::host_mistakes;
+use crate::key_table::table_offsets;
 use crate::mixed_protocols::checker;
 use crate::mixed_protocols::client::RebalanceProtocol;
 use crate::mixed_protocols::snapshot::{Record, compacted_offsets, groups, offsets};
@@ -140,7 +142,9 @@ impl Simulation {
             }
             it.committed(0, env);
             if has_replayed {
-                log.iter().take(log.len() / 2).for_each(|entry| replay(it, None, entry));
+                let late = log.iter().take(log.len() / 2);
+                // This is a mistake of the host, and the coordinator rightly warns of it.
+                host_mistakes(|| late.for_each(|entry| replay(it, None, entry)));
                 it.loaded_at(0, 0, env);
             }
             if it.next_deadline().is_none_or(|due| due > env.now) {
@@ -175,6 +179,20 @@ impl Simulation {
     /// Loads the log into a new coordinator, without any input in between.
     pub(super) fn fail_over(&mut self, selector: u64) {
         self.begin_load(selector);
+        self.finish_load();
+    }
+
+    /// Like `fail_over`, from the last value of each key.
+    pub(super) fn load_table(&mut self, selector: u64) {
+        self.begin_load(selector);
+        if self.log.iter().all(|(kind, _)| *kind == GroupWriteKind::Plain) {
+            let records = self.records();
+            let mut unread = VecDeque::from(table_offsets(&records, selector));
+            if self.fault == Fault::DropsDowngradeTombstone {
+                unread.retain(|&offset| records[offset].1.is_some());
+            }
+            self.load = Some(Load { unread, has_offsets: selector & 16 != 0, is_reported: false });
+        }
         self.finish_load();
     }
 

@@ -49,6 +49,8 @@ pub(crate) enum Fault {
     FencesAfterLostResponse,
     /// Another broker serves the groups before it has read the log to its end.
     PartialLoad,
+    /// A host that stores the last value of each key keeps no tombstone at all.
+    DropsDowngradeTombstone,
 }
 
 /// An operation. Indexes are taken modulo the number of items.
@@ -112,6 +114,9 @@ pub(crate) enum Op {
     /// Another broker loads the log. The value selects the records that compaction has removed; 0
     /// removes none.
     Failover(u64),
+    /// Like `Failover`, but unless the log has transactions, the host has kept only the last value
+    /// of each key. The value also selects the order of the keys.
+    LoadTable(u64),
     /// Like `Failover`, but the new coordinator has replayed nothing yet.
     BeginLoad(u64),
     /// The load replays this percentage of the remaining records.
@@ -471,6 +476,7 @@ impl Simulation {
             Op::DeleteTopic(topic) => self.delete_topic(topic),
             Op::ChangeTopic(topic) => self.change_topic(topic),
             Op::Failover(selector) => self.fail_over(selector),
+            Op::LoadTable(selector) => self.load_table(selector),
             Op::BeginLoad(selector) => self.begin_load(selector),
             Op::ContinueLoad(percent) => self.continue_load(percent),
             Op::EndReplay => self.end_replay(),

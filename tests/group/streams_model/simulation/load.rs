@@ -1,6 +1,7 @@
 //! The steps in which another broker loads the log.
 
 use super::{CallKind, Fault, Simulation, replay};
+use crate::key_table::table_records;
 use crate::mixed_protocols::{compacted, replayed};
 use crate::streams_model::checker::{Groups, groups};
 use kafka_coordination::group::GroupCoordinator;
@@ -32,7 +33,11 @@ impl Simulation {
             self.log_replay.1,
             "GS-5: a log without old tombstones"
         );
-        let mut kept = compacted(&self.log, selector, false);
+        let mut kept = if selector & 8 == 0 {
+            compacted(&self.log, selector, false)
+        } else {
+            table_records(&self.log, selector)
+        };
         if self.fault == Fault::PartialLoad {
             kept.truncate(kept.len() * 3 / 4);
         }
