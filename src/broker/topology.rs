@@ -121,7 +121,7 @@ impl GroupShard {
         let StreamsHeartbeat { group_id, version, member_epoch, .. } = *heartbeat;
         self.coordinator.streams_heartbeat(request, heartbeat, env);
         if self.topology_driver.manager.config().has_plugin()
-            && let Some(group) = CoordinatorGroups(&self.coordinator).latest(group_id)
+            && let Some(group) = (&self.coordinator).latest(group_id)
             && group.current.is_some_and(|epoch| group.belief.stored.wants_push(epoch))
         {
             let heartbeat =
@@ -144,7 +144,7 @@ impl GroupShard {
         reason: Option<&str>,
         env: &mut GroupEnv<'_>,
     ) {
-        let group = CoordinatorGroups(&self.coordinator).latest(join.group_id);
+        let group = (&self.coordinator).latest(join.group_id);
         if group.is_some_and(|group| group.wants_cleanup()) {
             self.topology_driver
                 .intercepted
@@ -171,12 +171,7 @@ impl GroupShard {
         }
         let validity = normalize_and_validate(&mut description);
         let push = PushRequest { group_id, member_id, topology_epoch, description: validity };
-        let operation = topology_driver.manager.push(
-            &push,
-            &CoordinatorGroups(coordinator),
-            env.random,
-            env.now,
-        );
+        let operation = topology_driver.manager.push(&push, &&*coordinator, env.random, env.now);
         topology_driver
             .pending
             .insert(operation, (request, PendingRequest::Push(Some(description))));
@@ -224,14 +219,14 @@ impl GroupShard {
 
     /// Reports the result of a [`PluginCall::Set`]. A call that has timed out is ignored.
     pub fn set_ended(&mut self, call: &SetCall, ending: Ending, env: &mut GroupEnv<'_>) {
-        let groups = CoordinatorGroups(&self.coordinator);
+        let groups = &self.coordinator;
         self.topology_driver.manager.set_ended(call, ending, &groups, env.random, env.now);
         self.topology_driver.process_effects(&mut self.coordinator, env);
     }
 
     /// Reports the result of a [`PluginCall::Delete`]. A call that has timed out is ignored.
     pub fn delete_ended(&mut self, call: &DeleteCall, ending: Ending, env: &mut GroupEnv<'_>) {
-        let groups = CoordinatorGroups(&self.coordinator);
+        let groups = &self.coordinator;
         self.topology_driver.manager.delete_ended(call, ending, &groups, env.random, env.now);
         self.topology_driver.process_effects(&mut self.coordinator, env);
     }
@@ -263,12 +258,7 @@ impl GroupShard {
                 GetEnding::Failed
             }
         };
-        let status = topology_driver.manager.described(
-            &group_id,
-            epoch,
-            outcome,
-            &CoordinatorGroups(coordinator),
-        );
+        let status = topology_driver.manager.described(&group_id, epoch, outcome, &&*coordinator);
         group.topology_description = result.unwrap_or_default();
         group.topology_description_status = status.code();
         topology_driver.respond_to_describe(request, Ok(group));
@@ -291,7 +281,7 @@ impl GroupShard {
         env: &mut GroupEnv<'_>,
     ) -> Option<Vec<&'a str>> {
         let Self { coordinator, topology_driver, .. } = self;
-        let (groups, filter) = (CoordinatorGroups(coordinator), GroupFilter::default());
+        let (groups, filter) = (&*coordinator, GroupFilter::default());
         coordinator.check_streams_available().ok()?;
         let stored: BTreeMap<_, _> = stored.into_iter().collect();
         let recorded = |id| groups.latest(id).map_or(StoredEpoch::None, |it| it.belief.stored);
@@ -354,7 +344,7 @@ impl TopologyDriver {
         coordinator: &mut GroupCoordinator,
         env: &mut GroupEnv<'_>,
     ) {
-        self.manager.handle_timeout(&CoordinatorGroups(coordinator), env.random, env.now);
+        self.manager.handle_timeout(&&*coordinator, env.random, env.now);
         self.process_effects(coordinator, env);
     }
 
@@ -379,14 +369,10 @@ impl TopologyDriver {
             }
             match coordinator.poll_description_event() {
                 Some(DescriptionEvent::Changed { group_id }) => {
-                    self.manager.observe(
-                        &group_id,
-                        CoordinatorGroups(coordinator).latest(&group_id).as_ref(),
-                    );
+                    self.manager.observe(&group_id, (&*coordinator).latest(&group_id).as_ref());
                 }
                 Some(DescriptionEvent::Written { tag, result }) => {
-                    let (operation, groups) =
-                        (OperationId::from_number(tag), CoordinatorGroups(coordinator));
+                    let (operation, groups) = (OperationId::from_number(tag), &*coordinator);
                     self.manager.written(operation, result, &groups, env.random, env.now);
                 }
                 None => return,
@@ -476,21 +462,13 @@ impl TopologyDriver {
                 let (group_id, error, statuses) = (&*group_id, ErrorCode::None, &*statuses);
                 let input =
                     Heartbeat { group_id, version, member_epoch, error, statuses, current, belief };
-                heartbeat.is_description_required = self.manager.heartbeat(
-                    &input,
-                    &CoordinatorGroups(coordinator),
-                    env.random,
-                    env.now,
-                );
+                heartbeat.is_description_required =
+                    self.manager.heartbeat(&input, &&*coordinator, env.random, env.now);
             }
             (Some(Intercepted::Join(join)), GroupResponse::JoinGroup(first_attempt))
                 if first_attempt.result == Err(ClassicGroupError::Rebalancing) =>
             {
-                match self.manager.classic_join(
-                    &join.group_id,
-                    &CoordinatorGroups(coordinator),
-                    env.now,
-                ) {
+                match self.manager.classic_join(&join.group_id, &&*coordinator, env.now) {
                     ClassicJoin::Refused => return Some(response),
                     // The group has changed while the response waited for a commit.
                     ClassicJoin::Admitted => {
@@ -525,11 +503,8 @@ impl TopologyDriver {
                     .iter()
                     .filter(|it| is_blocked_by_description(it))
                     .map(|(id, _)| &**id);
-                let operation = self.manager.delete_groups(
-                    groups_with_description,
-                    &CoordinatorGroups(coordinator),
-                    env.now,
-                );
+                let operation =
+                    self.manager.delete_groups(groups_with_description, &&*coordinator, env.now);
                 self.pending.insert(
                     operation,
                     (request, PendingRequest::DeleteGroups(core::mem::take(first_attempt))),
@@ -607,24 +582,24 @@ fn normalize_and_validate(description: &mut TopologyDescription) -> Description 
     Description::of(types, stores)
 }
 
-/// The coordinator's streams groups, as the manager reads them.
-struct CoordinatorGroups<'a>(&'a GroupCoordinator);
-
-impl Groups for CoordinatorGroups<'_> {
+/// The coordinator's streams groups, as a [`TopologyManager`] reads them. Pass `&&coordinator`.
+// On the coordinator itself, `Groups::committed` would hide `GroupCoordinator::committed` from each
+// caller that imports the trait.
+impl Groups for &GroupCoordinator {
     fn latest(&self, group_id: &str) -> Option<StreamsGroup> {
-        self.0.topology_epochs(group_id).map(streams_group)
+        self.topology_epochs(group_id).map(streams_group)
     }
 
     fn committed(&self, group_id: &str) -> Option<StreamsGroup> {
-        self.0.committed_topology_epochs(group_id).map(streams_group)
+        self.committed_topology_epochs(group_id).map(streams_group)
     }
 
     fn has_member(&self, group_id: &str, member_id: &str) -> bool {
-        self.0.has_streams_member(group_id, member_id)
+        self.has_streams_member(group_id, member_id)
     }
 
     fn has_offsets(&self, group_id: &str) -> bool {
-        self.0.has_offsets(group_id)
+        GroupCoordinator::has_offsets(self, group_id)
     }
 }
 

@@ -90,7 +90,8 @@ impl TopologyManager {
 
     /// Handles a `JoinGroup` request of a classic member. An empty streams group is converted only
     /// after the plugin has deleted its topology description. Call this only if the join would
-    /// otherwise succeed. O(1). Emits no effect for other groups.
+    /// otherwise succeed: with a `GroupCoordinator`, when that has responded with
+    /// `REBALANCE_IN_PROGRESS`. O(1). Emits no effect for other groups.
     ///
     /// Deviation: Kafka deletes the description even for joins that it rejects afterwards.
     pub fn classic_join(
@@ -248,17 +249,15 @@ impl TopologyManager {
                 return Some(Deletion { trigger, step });
             }
             (DeletionStep::WritingBarriers(_), Err(error)) => {
-                debug!(operation = id.0, %error, "barrier of topology descriptions failed");
                 self.fail_deletion(id, &trigger, answered(error));
             }
             (step @ DeletionStep::CallingPlugin { .. }, _) => {
                 return Some(Deletion { trigger, step });
             }
             (DeletionStep::WritingResults(called_groups), result) => {
-                if let Err(error) = result {
+                if result.is_err() {
                     // The stored epochs stay uncertain, so the next operation repeats the plugin
                     // deletes.
-                    debug!(operation = id.0, %error, "topology descriptions not finalized");
                     self.back_off_conversion(&trigger, groups, random, now);
                 }
                 self.end_deletion(id, trigger, &called_groups);

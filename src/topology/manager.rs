@@ -11,6 +11,7 @@ use thiserror::Error;
 
 use super::backoff::Backoff;
 use super::config::TopologyConfig;
+use super::failed_writes::FailedWrites;
 use super::mistakes::Call;
 use super::operation::{
     Atomicity, BeliefWrite, DeleteProgress, DeletionStep, Operation, OperationId, OperationKind,
@@ -62,6 +63,7 @@ pub struct TopologyManager {
     pub(super) effects: VecDeque<TopologyEffect>,
     pub(super) host_calls: CallCheck<Call>,
     pub(super) barrier_warning: WarningInterval,
+    pub(super) failed_writes: FailedWrites,
 }
 
 /// The reason why a shard was not loaded. Nothing has changed.
@@ -110,6 +112,7 @@ impl TopologyManager {
             effects: VecDeque::new(),
             host_calls: CallCheck::default(),
             barrier_warning: WarningInterval::default(),
+            failed_writes: FailedWrites::default(),
             config,
         }
     }

@@ -247,7 +247,8 @@
 //! ```
 //!
 //! `examples/topology.rs` shows a push, a crash and a delete step by step. The guide
-//! `docs/modules/topology.md` in the crate's source has a host to copy.
+//! `docs/modules/topology.md` in the crate's source has two hosts to copy. The first is for a broker
+//! whose groups are in a `GroupCoordinator`, which takes over steps 4 and 5.
 //!
 //! # Calls that a host leaves out
 //!
@@ -305,6 +306,7 @@ mod state;
 
 mod backoff;
 mod config;
+mod failed_writes;
 mod invariants;
 mod mistakes;
 mod plugin;

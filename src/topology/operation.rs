@@ -457,6 +457,9 @@ impl TopologyManager {
         let Some(entry) = self.operations.remove(&operation) else {
             return;
         };
+        if let Err(code) = result {
+            self.failed_writes.warn(&entry, code, now);
+        }
         let (locked_groups, is_shard_unloaded) = (entry.locked_groups(), entry.is_shard_unloaded);
         let next = match entry.kind {
             OperationKind::MarkUncertain(_) => None,

@@ -218,6 +218,7 @@ SWAPPED = [
     # A coordinator moves, or a broker stops, during a push. The application pushes again.
     r"topology description not stored .*Transient.*(another broker|REQUEST_TIMED_OUT|NOT_LEADER|NOT_ENOUGH)",
     r"topology description not stored .*Transient" + LOST_IN_RUST,
+    r"topology description(s| plugin) not written code=(NOT_COORDINATOR|COORDINATOR_NOT_AVAILABLE)",
     # The first push comes while one of the three brokers is down. The topic is created when it is back.
     r"a topic was not created: __streams_topology_descriptions: Unable to replicate the partition 3 time",
     r"topology description not stored .*Transient.*the topic does not exist",

@@ -71,6 +71,7 @@ pub(crate) struct Host {
     pub(crate) image: ClusterImage,
     /// The batches of the log.
     pub(crate) log: Vec<Vec<Record>>,
+    end_offset: i64,
     pub(crate) now: i64,
     /// Whether writes stay in flight until [`Self::complete_write`] is called.
     pub(crate) defers_appends: bool,
@@ -93,6 +94,7 @@ impl Host {
             groups,
             image,
             log: Vec::new(),
+            end_offset: 0,
             now: 1_000,
             defers_appends: false,
             write_in_flight: None,
@@ -119,8 +121,9 @@ impl Host {
                 let records =
                     write.records().map(|(key, value)| (key.into(), value.map(Into::into)));
                 self.log.push(records.collect());
-                self.groups.appended(write.id(), Ok(0), env);
-                self.groups.committed(i64::MAX, env);
+                self.groups.appended(write.id(), Ok(self.end_offset), env);
+                self.end_offset += i64::try_from(write.records().count()).expect("few records");
+                self.groups.committed(self.end_offset, env);
             }
             match self.groups.poll() {
                 Some(GroupOutput::Append(write)) => self.write_in_flight = Some(write),

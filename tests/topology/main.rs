@@ -39,4 +39,7 @@ mod serde_check;
 #[path = "../support/streams_broker/mod.rs"]
 #[allow(dead_code, reason = "each test program uses a part of the module")]
 mod streams_broker;
+#[path = "../support/streams_group.rs"]
+#[allow(dead_code, reason = "each test program uses a part of the module")]
+mod streams_host;
 mod unload;

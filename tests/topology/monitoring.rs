@@ -1,8 +1,12 @@
 //! The stats of a `TopologyManager`, its `tracing` events, and the validation of its config.
 
-use crate::fixtures::{PUSH_REQUEST, SingleGroup, ZeroRandom, at_ms, drain, heartbeat, manager};
+use crate::fixtures::{
+    PUSH_REQUEST, SingleGroup, UniformGroups, ZeroRandom, at_ms, drain, heartbeat, manager,
+};
+use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{
-    BackoffConfig, Fencing, Life, Plugin, TopologyConfig, TopologyConfigError,
+    BackoffConfig, Ending, Fencing, Life, Plugin, TopologyConfig, TopologyConfigError,
+    TopologyEffect, TopologyManager,
 };
 
 #[test]
@@ -44,6 +48,76 @@ fn a_plugin_call_that_times_out_is_logged() {
         PUSH_REQUEST.group_id
     );
     assert_eq!(logged, [timeout, failure]);
+}
+
+/// Executes the effects. The plugin succeeds, and so does each write of an operation but the one
+/// with the index `failing`. Returns the warnings.
+fn warnings_of_failed_write(
+    manager: &mut TopologyManager,
+    groups: UniformGroups,
+    failing: usize,
+    ms: i64,
+) -> Vec<String> {
+    let (now, random) = (at_ms(ms), &mut ZeroRandom);
+    let mut results =
+        (0..).map(|it| if it == failing { Err(ErrorCode::NotEnoughReplicas) } else { Ok(()) });
+    let mut logged = crate::events::events(|| {
+        while let Some(effect) = manager.poll_effect() {
+            match effect {
+                TopologyEffect::Write { operation, .. }
+                | TopologyEffect::AwaitCommit { operation } => {
+                    manager.written(operation, results.next().unwrap(), &groups, random, now);
+                }
+                TopologyEffect::Set { call, .. } => {
+                    manager.set_ended(&call, Ending::Done, &groups, random, now);
+                }
+                TopologyEffect::Delete(call) => {
+                    manager.delete_ended(&call, Ending::Done, &groups, random, now);
+                }
+                _ => {}
+            }
+        }
+    });
+    logged.retain(|event| event.starts_with("WARN"));
+    logged
+}
+
+/// The warnings for the first and the second write of an operation.
+const FAILED_WRITES: [&str; 2] = [
+    "WARN barrier of topology descriptions not written",
+    "WARN result of the topology description plugin not written",
+];
+
+#[test]
+fn each_failed_write_of_a_cleanup_names_its_first_groups_once_in_ten_seconds() {
+    let mut manager = manager(Fencing::Tokens, None);
+    let groups = UniformGroups(SingleGroup::new(-2, Life::Empty).0.unwrap());
+    for group_id in ["a", "b", "c", "d", "e", "f", "g"] {
+        manager.observe(group_id, Some(&groups.0));
+    }
+    for (ms, is_logged) in [(0, true), (9_999, false), (10_000, true)] {
+        for (failing, message) in FAILED_WRITES.into_iter().enumerate() {
+            _ = manager.start_cleanup(&groups, at_ms(ms));
+            let fields = r#"code=NOT_ENOUGH_REPLICAS count=7 groups=["a", "b", "c", "d", "e"]"#;
+            assert_eq!(
+                warnings_of_failed_write(&mut manager, groups, failing, ms),
+                is_logged.then(|| format!("{message} {fields}")).as_slice()
+            );
+        }
+    }
+}
+
+#[test]
+fn each_failed_write_of_a_push_names_its_group() {
+    let groups = UniformGroups(SingleGroup::new(-2, Life::Live).0.unwrap());
+    for (failing, message) in FAILED_WRITES.into_iter().enumerate() {
+        let mut manager = manager(Fencing::Tokens, None);
+        manager.push(&PUSH_REQUEST, &groups, &mut ZeroRandom, at_ms(0));
+        assert_eq!(
+            warnings_of_failed_write(&mut manager, groups, failing, 0),
+            [format!(r#"{message} code=NOT_ENOUGH_REPLICAS count=1 groups=["g"]"#)]
+        );
+    }
 }
 
 #[test]

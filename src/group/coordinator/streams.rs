@@ -12,7 +12,7 @@ use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, GroupTable, Kind};
 use super::{DeferredEvent, GroupCoordinator};
 use crate::error_code::ErrorCode;
-use crate::events::info;
+use crate::events::{WarningInterval, info, warn};
 use crate::group::modern::{GroupType, JOIN_EPOCH, ModernUndo};
 use crate::group::runtime::{GroupEnv, GroupKey, Usage};
 use crate::group::streams::{
@@ -31,6 +31,7 @@ pub(super) struct StreamsState {
     /// The effective configs of the groups with overrides, by group id.
     overrides: HashMap<Box<str>, EffectiveConfig, FixedState>,
     has_plugin: bool,
+    plugin_warning: WarningInterval,
     /// The ids of the groups with a `Changed` [`DescriptionEvent`] that the host has not polled.
     changed_ids: BTreeSet<Box<str>>,
     written_events: VecDeque<DescriptionEvent>,
@@ -43,6 +44,7 @@ impl StreamsState {
             default_config: streams.with_overrides(StreamsSettings::default()),
             overrides: HashMap::with_hasher(FixedState::with_seed(config.offsets.hash_seed)),
             has_plugin: streams.has_description_plugin,
+            plugin_warning: WarningInterval::default(),
             changed_ids: BTreeSet::new(),
             written_events: VecDeque::new(),
         }
@@ -266,6 +268,9 @@ impl GroupCoordinator {
     /// [`DescriptionEvent::Written`] returns `tag` when these records and all earlier records are
     /// committed. With empty `epochs`, the call only waits for the earlier records. The records may
     /// be split into several batches, so a failed write can leave the first batches in the log.
+    ///
+    /// Unless the host [declares its plugin](crate::group::streams::StreamsConfig::with_description_plugin),
+    /// groups are removed while the plugin has their descriptions. This call then logs a warning.
     pub fn write_description_epochs(
         &mut self,
         tag: u64,
@@ -274,6 +279,15 @@ impl GroupCoordinator {
     ) {
         if let Err(code) = self.runtime.check_available() {
             return self.per_type.streams.queue_written(tag, Err(code));
+        }
+        let StreamsState { has_plugin, plugin_warning, .. } = &mut self.per_type.streams;
+        let uses_plugin = epochs.iter().any(|(_, epochs)| *epochs != DescriptionEpochs::NONE);
+        if uses_plugin && !*has_plugin && plugin_warning.is_due(env.now) {
+            warn!(
+                host_must = "StreamsConfig::with_description_plugin",
+                "the host stores topology descriptions and has not declared its plugin, so groups \
+                 are removed while the plugin has their descriptions"
+            );
         }
         for &(group_id, epochs) in epochs {
             if let Some(mut handle) = self.find_modern::<Streams>(group_id, env) {

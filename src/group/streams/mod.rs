@@ -33,7 +33,8 @@
 //! };
 //! let streams = StreamsConfig::default().with_initial_rebalance_delay_ms(0);
 //! let mut groups = GroupCoordinator::new(GroupConfig::default().with_streams_groups(streams));
-//! groups.loaded_at(0, 0, env);
+//! let mut end_offset = 0;
+//! groups.loaded_at(end_offset, end_offset, env);
 //!
 //! let source_topics = vec!["lines".into()];
 //! let subtopologies = vec![Subtopology { id: "0".into(), source_topics, ..Default::default() }];
@@ -53,8 +54,9 @@
 //!
 //! // The response waits until the group's records are committed.
 //! let Some(GroupOutput::Append(write)) = groups.poll() else { unreachable!() };
-//! groups.appended(write.id(), Ok(0), env);
-//! groups.committed(write.records().count() as i64, env);
+//! groups.appended(write.id(), Ok(end_offset), env);
+//! end_offset += write.records().count() as i64;
+//! groups.committed(end_offset, env);
 //! let Some(GroupOutput::Respond { response, .. }) = groups.poll() else { unreachable!() };
 //! let GroupResponse::StreamsGroupHeartbeat(response) = response else { unreachable!() };
 //! let tasks = response?.tasks.unwrap_or_default();
@@ -102,13 +104,11 @@
 //!
 //! The group's record stores the epochs that the [topology manager](crate::topology) maintains
 //! (KIP-1331). The [`broker`](crate::broker) layer connects it to the coordinator. A host that does
-//! so itself declares its [plugin](StreamsConfig::with_description_plugin), and uses:
-//!
-//! | the topology manager | calls |
-//! | --- | --- |
-//! | reads a group | [`topology_epochs`](super::GroupCoordinator::topology_epochs), [`committed_topology_epochs`](super::GroupCoordinator::committed_topology_epochs), [`has_streams_member`](super::GroupCoordinator::has_streams_member), [`has_offsets`](super::GroupCoordinator::has_offsets) |
-//! | writes its epochs, or waits for a commit | [`write_description_epochs`](super::GroupCoordinator::write_description_epochs) |
-//! | polls changes and write results | [`poll_description_event`](super::GroupCoordinator::poll_description_event) |
+//! so itself declares its [plugin](StreamsConfig::with_description_plugin), and copies the code of the
+//! guide `docs/modules/topology.md` in the crate's source. That passes a reference to the coordinator
+//! as the manager's [`Groups`](crate::topology::Groups), and calls
+//! [`write_description_epochs`](super::GroupCoordinator::write_description_epochs) and
+//! [`poll_description_event`](super::GroupCoordinator::poll_description_event).
 //!
 //! # Limitations shared with Kafka
 //!

@@ -2,6 +2,7 @@
 //! the group's description. Tests the description epochs, their events, and blocked deletions.
 
 use super::config;
+use crate::events::host_mistakes;
 use crate::streams_host::{GROUP, Host, config_without_delays, join, minimal_heartbeat, topology};
 use bytes::Bytes;
 use kafka_coordination::group::streams::{
@@ -209,4 +210,22 @@ fn a_description_is_stored_as_in_kafkas_messages() {
 fn a_new_group_has_no_description_epochs() {
     let response = host().heartbeat(&join("a", &topology(1))).unwrap();
     assert_eq!(response.topology_epochs.description, DescriptionEpochs::NONE);
+}
+
+#[test]
+fn epochs_that_are_written_without_a_declared_plugin_are_named_at_a_bounded_rate() {
+    for (has_plugin, epochs, is_mistake) in [
+        (false, UNCERTAIN_EPOCHS, true),
+        (true, UNCERTAIN_EPOCHS, false),
+        // A host that has removed its plugin may reset the epochs.
+        (false, DescriptionEpochs::NONE, false),
+    ] {
+        let streams = config_without_delays().with_description_plugin(has_plugin);
+        let mut host = Host::new(config(streams), &topology(1), 4);
+        host.heartbeat(&join("m", &topology(1))).unwrap();
+        let ((), mistakes) =
+            host_mistakes(|| (0..3).for_each(|_| host.write_epochs(&[(GROUP, epochs)])));
+        let expected = is_mistake.then_some("StreamsConfig::with_description_plugin");
+        assert_eq!(mistakes, expected.as_slice());
+    }
 }

@@ -19,6 +19,8 @@ trait Shard: Groups {
     fn join(&mut self, request: OperationId, may_convert: bool);
     /// Starts the plugin call of a `Set` or a `Delete`, or sends the response of another effect.
     fn send(&mut self, effect: TopologyEffect);
+    /// Responds with this error to each request that still waits for the manager.
+    fn fail_waiting_requests(&mut self, code: ErrorCode);
 }
 
 struct Descriptions {
@@ -32,10 +34,11 @@ impl Descriptions {
     fn load(
         shard: &impl Shard,
         leader_epoch: i32,
+        fencing: Fencing,
         hash_seed: u64,
         now: Monotonic,
     ) -> Result<Self, TopologyLoadError> {
-        let config = TopologyConfig::default().with_plugin(Plugin::Present(Fencing::Tokens));
+        let config = TopologyConfig::default().with_plugin(Plugin::Present(fencing));
         let manager = TopologyManager::new(config.with_hash_seed(hash_seed));
         let mut descriptions = Self { manager, uncommitted: VecDeque::new() };
         descriptions.manager.loaded(leader_epoch, now)?;
@@ -112,22 +115,10 @@ impl Descriptions {
         }
     }
 
-    /// Call this when you no longer lead the shard. It fails the requests that wait for a write.
-    /// Fail those that wait for the plugin yourself, with `NOT_COORDINATOR`.
-    fn unload(mut self, shard: &mut impl Shard) {
-        self.manager.unloaded();
-        while let Some(effect) = self.manager.poll_effect() {
-            let code = ErrorCode::NotCoordinator;
-            shard.send(match effect {
-                // Nothing may be written any more.
-                TopologyEffect::DeleteGroups { operation, .. } => {
-                    TopologyEffect::RefuseDeleteGroups { operation, code }
-                }
-                TopologyEffect::Join { operation, .. } => {
-                    TopologyEffect::RefuseJoin { operation, code }
-                }
-                other => other,
-            });
-        }
+    /// Call this when you no longer lead the shard.
+    fn unload(self, shard: &mut impl Shard) {
+        // No effect may be executed any more, since nothing may be written.
+        drop(self);
+        shard.fail_waiting_requests(ErrorCode::NotCoordinator);
     }
 }

@@ -1,5 +1,8 @@
 //! Runs the code of `docs/modules/topology.md` on a slow log that fails, with a slow plugin, slow
-//! loads and crashes.
+//! loads and crashes. This file has the host with groups of its own.
+
+mod coordinator;
+mod plugin;
 
 include!("host.rs");
 
@@ -7,7 +10,8 @@ use crate::events::host_mistakes;
 use crate::fixtures::{PUSH_REQUEST, at_ms, heartbeat};
 use crate::seed::seeds;
 use kafka_coordination::SeededRandom;
-use std::num::NonZeroU32;
+use plugin::{FENCINGS, SlowPlugin, below};
+use std::collections::BTreeSet;
 
 const GROUPS: [&str; 2] = ["a", "b"];
 const STEPS: usize = 500;
@@ -33,8 +37,10 @@ struct Log {
     /// How many records no crash can remove.
     committed: usize,
     is_failing: bool,
-    /// The plugin calls that have not taken effect. They outlive a crash.
+    /// The plugin calls that are about to start.
     calls: Vec<TopologyEffect>,
+    /// The requests that have no response.
+    waiting: BTreeSet<OperationId>,
 }
 
 impl Log {
@@ -44,6 +50,10 @@ impl Log {
 
     fn makes(&self, mistake: Mistake) -> bool {
         self.mistake == Some(mistake)
+    }
+
+    fn respond(&mut self, request: OperationId) {
+        assert!(self.waiting.remove(&request), "one response to each request");
     }
 
     fn remove_if_empty(&mut self, group_id: &str) {
@@ -106,13 +116,15 @@ impl Shard for Log {
         Ok(())
     }
 
-    fn delete_groups(&mut self, _: OperationId, allowed: &[Arc<str>], _: &[Arc<str>]) {
+    fn delete_groups(&mut self, request: OperationId, allowed: &[Arc<str>], _: &[Arc<str>]) {
+        self.respond(request);
         for group_id in allowed {
             self.remove_if_empty(group_id);
         }
     }
 
-    fn join(&mut self, _: OperationId, may_convert: bool) {
+    fn join(&mut self, request: OperationId, may_convert: bool) {
+        self.respond(request);
         if may_convert {
             // Classic members join only this group.
             self.remove_if_empty(GROUPS[0]);
@@ -120,9 +132,17 @@ impl Shard for Log {
     }
 
     fn send(&mut self, effect: TopologyEffect) {
-        if matches!(effect, TopologyEffect::Set { .. } | TopologyEffect::Delete(_)) {
-            self.calls.push(effect);
+        match effect {
+            TopologyEffect::AnswerPush { operation, .. }
+            | TopologyEffect::RefuseDeleteGroups { operation, .. }
+            | TopologyEffect::RefuseJoin { operation, .. } => self.respond(operation),
+            TopologyEffect::CleanupEnded { .. } => {}
+            call => self.calls.push(call),
         }
+    }
+
+    fn fail_waiting_requests(&mut self, _: ErrorCode) {
+        self.waiting.clear();
     }
 }
 
@@ -131,14 +151,15 @@ struct Broker {
     /// `None` while the shard loads.
     descriptions: Option<Descriptions>,
     leader_epoch: i32,
-    plugin: InMemoryPlugin<()>,
+    fencing: Fencing,
+    plugin: SlowPlugin,
     random: SeededRandom,
     now: Monotonic,
 }
 
 impl Broker {
     fn below(&mut self, bound: usize) -> usize {
-        self.random.below(NonZeroU32::new(bound.try_into().unwrap()).unwrap()) as usize
+        below(&mut self.random, bound)
     }
 
     fn step(&mut self) {
@@ -146,19 +167,14 @@ impl Broker {
         let uncommitted = self.log.records.len() - self.log.committed;
         match self.below(40) {
             0..8 => self.log.committed += self.below(uncommitted + 1),
-            8..14 if !self.log.calls.is_empty() => {
-                // Mostly the newest call ends, so that others become late.
-                let index = self.log.calls.len() - 1;
-                let index = if self.below(8) == 0 { self.below(index + 1) } else { index };
-                let fails = self.below(6) == 0;
-                self.end_call(index, fails);
-            }
+            8..14 if self.plugin.has_calls() => self.end_call(true),
             14 => self.log.is_failing = self.below(3) == 0,
             15 => self.now = self.now.saturating_add(CLEANUP_MS),
             16 => {
                 // The broker loses the shard, or crashes.
-                if let Some(descriptions) = self.descriptions.take().filter(|_| uncommitted == 0) {
-                    descriptions.unload(&mut self.log);
+                match self.descriptions.take().filter(|_| uncommitted == 0) {
+                    Some(descriptions) => descriptions.unload(&mut self.log),
+                    None => self.log.waiting.clear(),
                 }
                 let kept = self.log.committed + self.below(uncommitted + 1);
                 self.log.records.truncate(kept);
@@ -175,6 +191,7 @@ impl Broker {
         if let Some(descriptions) = &mut self.descriptions {
             descriptions.run(&mut self.log, &mut self.random, self.now);
         }
+        self.log.calls.drain(..).for_each(|call| self.plugin.start(call, self.now));
         self.now = self.now.saturating_add(then_ms);
     }
 
@@ -189,7 +206,7 @@ impl Broker {
                 group.belief.stored = StoredEpoch::None;
             }
         }
-        let loaded = Descriptions::load(&self.log, self.leader_epoch, 7, self.now);
+        let loaded = Descriptions::load(&self.log, self.leader_epoch, self.fencing, 7, self.now);
         self.descriptions = Some(loaded.unwrap());
     }
 
@@ -212,8 +229,16 @@ impl Broker {
         };
         let StreamsGroup { current, belief, .. } = group;
         match choice {
-            28 | 29 => _ = descriptions.manager.delete_groups(GROUPS, log, *now),
-            30 => _ = descriptions.manager.classic_join(GROUPS[0], log, *now),
+            28 | 29 => {
+                let request = descriptions.manager.delete_groups(GROUPS, log, *now);
+                log.waiting.insert(request);
+            }
+            30 => {
+                let join = descriptions.manager.classic_join(GROUPS[0], log, *now);
+                if let ClassicJoin::Pending(request) = join {
+                    log.waiting.insert(request);
+                }
+            }
             31 if descriptions.may_remove(log, group_id) => {
                 log.remove_if_empty(group_id);
                 descriptions.observe(log, group_id);
@@ -224,45 +249,24 @@ impl Broker {
                 if descriptions.manager.heartbeat(&heartbeat, log, random, *now) || choice > 36 {
                     let topology_epoch = current.unwrap().get();
                     let push = PushRequest { group_id, topology_epoch, ..PUSH_REQUEST };
-                    descriptions.manager.push(&push, log, random, *now);
+                    let request = descriptions.manager.push(&push, log, random, *now);
+                    log.waiting.insert(request);
                 }
             }
         }
     }
 
-    fn end_call(&mut self, index: usize, fails: bool) {
-        let Self { log, plugin, random, now, .. } = self;
-        let manager = self.descriptions.as_mut().map(|it| &mut it.manager);
-        let ending = |is_done| if is_done && !fails { Ending::Done } else { Ending::Failed(None) };
-        match log.calls.remove(index) {
-            TopologyEffect::Set { call, .. } => {
-                let ending = ending(plugin.set(&call, ()));
-                let Some(manager) = manager else { return };
-                manager.set_ended(&call, ending, log, random, *now);
-            }
-            TopologyEffect::Delete(call) => {
-                let ending = ending(plugin.delete(&call));
-                if log.makes(Mistake::DropsTokenWithDescription) && ending.is_done() {
-                    plugin.forget(call.group_id());
-                }
-                let Some(manager) = manager else { return };
-                manager.delete_ended(&call, ending, log, random, *now);
-            }
-            other => panic!("{other:?}"),
-        }
+    fn end_call(&mut self, has_faults: bool) {
+        let manager = self.descriptions.as_mut().map(|it| (&mut it.manager, &self.log));
+        self.plugin.end_call(has_faults, manager, &mut self.random, self.now);
     }
 
     /// Checks that the plugin has what the committed records say.
     fn check(&self) -> Result<(), String> {
-        for group_id in GROUPS {
+        GROUPS.into_iter().try_for_each(|group_id| {
             let group = self.log.state(group_id, self.log.committed);
-            let stored = group.map_or(StoredEpoch::None, |it| it.belief.stored);
-            let actual = self.plugin.epoch(group_id).map_or(StoredEpoch::None, StoredEpoch::Held);
-            if stored != StoredEpoch::Uncertain && stored != actual {
-                return Err(format!("the record of {group_id} has {stored:?} for {actual:?}"));
-            }
-        }
-        Ok(())
+            self.plugin.check(group_id, group.map_or(StoredEpoch::None, |it| it.belief.stored))
+        })
     }
 
     /// Without further faults, the descriptions of empty groups are deleted.
@@ -274,13 +278,15 @@ impl Broker {
         }
         for _ in 0..40 {
             self.log.committed = self.log.records.len();
-            self.run(CLEANUP_MS / 10);
-            while !self.log.calls.is_empty() {
-                self.end_call(0, false);
+            self.now = self.now.saturating_add(CLEANUP_MS / 10);
+            self.run(0);
+            while self.plugin.has_calls() {
+                self.end_call(false);
                 self.run(0);
             }
             self.check()?;
         }
+        assert_eq!(self.log.waiting, BTreeSet::new(), "each request gets a response");
         let descriptions = self.descriptions.as_ref().unwrap();
         let kept = GROUPS.into_iter().find(|id| !descriptions.may_remove(&self.log, id));
         kept.map_or(Ok(()), |group_id| Err(format!("{group_id} never expires")))
@@ -288,12 +294,17 @@ impl Broker {
 }
 
 /// Returns the first difference between the records and the plugin, and the warnings until then.
-fn simulate(seed: u64, mistake: Option<Mistake>) -> (Result<(), String>, Vec<String>) {
+fn simulate(
+    seed: u64,
+    fencing: Fencing,
+    mistake: Option<Mistake>,
+) -> (Result<(), String>, Vec<String>) {
     let mut broker = Broker {
         log: Log { mistake, ..Log::default() },
         descriptions: None,
         leader_epoch: 0,
-        plugin: InMemoryPlugin::new(seed),
+        fencing,
+        plugin: SlowPlugin::new(fencing, mistake == Some(Mistake::DropsTokenWithDescription)),
         random: SeededRandom::new(seed),
         now: at_ms(0),
     };
@@ -308,14 +319,14 @@ fn simulate(seed: u64, mistake: Option<Mistake>) -> (Result<(), String>, Vec<Str
 
 /// The warnings of each run in which a mistake leaves a wrong description or leaks one.
 fn harmful_runs(mistake: Mistake) -> impl Iterator<Item = Vec<String>> {
-    let runs = (0..1_000).map(move |seed| simulate(seed, Some(mistake)));
+    let runs = (0..1_000).map(move |seed| simulate(seed, Fencing::Tokens, Some(mistake)));
     runs.filter(|run| run.0.as_ref().is_err_and(|it| it.contains("record"))).map(|run| run.1)
 }
 
 #[test]
 fn the_guides_host_loses_and_leaks_no_description_and_gets_no_warning() {
-    for seed in seeds(200) {
-        assert_eq!(simulate(seed, None), (Ok(()), vec![]), "seed {seed}");
+    for (seed, fencing) in seeds(200).flat_map(|seed| FENCINGS.map(|it| (seed, it))) {
+        assert_eq!(simulate(seed, fencing, None), (Ok(()), vec![]), "seed {seed}, {fencing:?}");
     }
 }
 

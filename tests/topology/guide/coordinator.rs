@@ -1,0 +1,385 @@
+//! Runs the guide's code for a `GroupCoordinator` on a slow log that fails, with a slow plugin,
+//! slow loads and crashes.
+
+include!("coordinator_host.rs");
+
+use super::plugin::{FENCINGS, SlowPlugin, below};
+use super::{CLEANUP_MS, GROUPS, STEPS};
+use crate::events::host_mistakes;
+use crate::fixtures::{PUSH_REQUEST, at_ms};
+use crate::seed::seeds;
+use crate::streams_host::{Record, config_without_delays, join, minimal_heartbeat, topology};
+use bytes::Bytes;
+use kafka_coordination::group::{GroupOutput, GroupProtocol, GroupResponse, GroupWrite, JoinGroup};
+use kafka_coordination::group_record::{
+    GroupRecordKey, GroupRecordType, StreamsGroupMetadataValue, StreamsTopology,
+};
+use kafka_coordination::metadata::ClusterImage;
+use kafka_coordination::{Monotonic, SeededRandom, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+
+const MEMBER: &str = PUSH_REQUEST.member_id;
+
+/// The requests that have no response, and the plugin calls that are about to start.
+#[derive(Default)]
+struct Connections {
+    last_request: u64,
+    /// The group of each request, and the member epoch of a heartbeat.
+    at_coordinator: BTreeMap<RequestId, (&'static str, i32)>,
+    at_manager: BTreeSet<OperationId>,
+    calls: Vec<TopologyEffect>,
+    /// Whether a push has succeeded.
+    has_stored: bool,
+}
+
+impl Connections {
+    fn open(&mut self, group_id: &'static str, member_epoch: i32) -> RequestId {
+        self.last_request += 1;
+        self.at_coordinator.insert(RequestId(self.last_request), (group_id, member_epoch));
+        RequestId(self.last_request)
+    }
+}
+
+impl Host for Connections {
+    fn send(&mut self, effect: TopologyEffect) {
+        match effect {
+            TopologyEffect::AnswerPush { operation, result } => {
+                assert!(self.at_manager.remove(&operation), "one response to each request");
+                self.has_stored |= result.is_ok();
+            }
+            TopologyEffect::RefuseDeleteGroups { operation, .. } => {
+                assert!(self.at_manager.remove(&operation), "one response to each request");
+            }
+            call => self.calls.push(call),
+        }
+    }
+
+    fn request(&mut self, operation: OperationId) -> RequestId {
+        assert!(self.at_manager.remove(&operation), "one response to each request");
+        self.open("", 0)
+    }
+}
+
+struct Broker {
+    fencing: Fencing,
+    declares_plugin: bool,
+    /// `None` while the broker is down.
+    shard: Option<Shard>,
+    leader_epoch: i32,
+    connections: Connections,
+    batches: Vec<Vec<Record>>,
+    /// How many batches no crash can remove.
+    committed: usize,
+    in_flight: Option<GroupWrite>,
+    is_failing: bool,
+    plugin: SlowPlugin,
+    /// The groups whose member was asked for its description, and has not sent it.
+    asked: BTreeSet<&'static str>,
+    random: SeededRandom,
+    now: Monotonic,
+}
+
+impl Broker {
+    fn new(seed: u64, fencing: Fencing, declares_plugin: bool) -> Self {
+        Self {
+            fencing,
+            declares_plugin,
+            shard: None,
+            leader_epoch: 0,
+            connections: Connections::default(),
+            batches: Vec::new(),
+            committed: 0,
+            in_flight: None,
+            is_failing: false,
+            plugin: SlowPlugin::new(fencing, false),
+            asked: BTreeSet::new(),
+            random: SeededRandom::new(seed),
+            now: at_ms(0),
+        }
+    }
+
+    fn end_offset(&self, batches: usize) -> i64 {
+        self.batches[..batches].iter().map(Vec::len).sum::<usize>().try_into().unwrap()
+    }
+
+    /// Makes a call if the broker is up, and then those that the guide asks for.
+    fn call(&mut self, call: impl FnOnce(&mut Shard, &mut Connections, &mut GroupEnv<'_>)) {
+        let Self { shard: Some(shard), connections, random, now, .. } = self else { return };
+        let (image, time) = (&ClusterImage::new(), Timestamp::from_millis(now.as_millis()));
+        let env = &mut GroupEnv { now: *now, time, image, random };
+        call(shard, connections, env);
+        loop {
+            shard.run(connections, env);
+            match shard.groups.poll() {
+                Some(GroupOutput::Append(write)) => self.in_flight = Some(write),
+                Some(GroupOutput::Respond { request, response }) => {
+                    let (group_id, epoch) = connections.at_coordinator.remove(&request).unwrap();
+                    match response {
+                        GroupResponse::StreamsGroupHeartbeat(Ok(mut response)) => {
+                            let request = heartbeat(group_id, epoch);
+                            shard.on_heartbeat_response(&request, &mut response, env);
+                            self.asked.extend(response.is_description_required.then_some(group_id));
+                        }
+                        GroupResponse::JoinGroup(it) => shard.on_join_response(group_id, &it, env),
+                        _ => {}
+                    }
+                }
+                Some(other) => panic!("{other:?}"),
+                None if shard.groups.next_deadline().is_some_and(|due| due <= env.now) => {
+                    shard.groups.handle_timeout(env);
+                }
+                None => break,
+            }
+        }
+        connections.calls.drain(..).for_each(|call| self.plugin.start(call, *now));
+    }
+
+    fn step(&mut self) {
+        let group_id = GROUPS[below(&mut self.random, GROUPS.len())];
+        let choice = below(&mut self.random, 60);
+        let kept =
+            self.committed + below(&mut self.random, self.batches.len() - self.committed + 1);
+        match choice {
+            0..14 => self.append(),
+            14..24 => self.commit(kept),
+            24..28 => self.commit(self.batches.len()),
+            28..36 if self.plugin.has_calls() => self.end_call(true),
+            36 => self.is_failing = below(&mut self.random, 3) == 0,
+            37 => self.wait(CLEANUP_MS),
+            38 => self.crash(kept),
+            39..44 => self.load(),
+            44..48 => self.send_heartbeat(group_id, 0),
+            48..51 => self.send_heartbeat(group_id, -1),
+            51 => self.delete_groups(),
+            52 => self.join_as_classic_member(GROUPS[0]),
+            // A member may also push because of an earlier response.
+            _ if self.asked.contains(group_id) || choice > 56 => self.push(group_id),
+            _ => {}
+        }
+        self.wait(300);
+    }
+
+    fn wait(&mut self, ms: i64) {
+        self.now = self.now.saturating_add(ms);
+        self.call(|_, _, _| {});
+    }
+
+    fn append(&mut self) {
+        let Some(write) = self.in_flight.take() else { return };
+        let mut result = Err(ErrorCode::NotEnoughReplicas);
+        if !self.is_failing {
+            result = Ok(self.end_offset(self.batches.len()));
+            let records = write.records().map(|(key, value)| (key.into(), value.map(Into::into)));
+            self.batches.push(records.collect());
+        }
+        self.call(|shard, _, env| shard.groups.appended(write.id(), result, env));
+    }
+
+    fn commit(&mut self, batches: usize) {
+        self.committed = batches;
+        let high_watermark = self.end_offset(batches);
+        self.call(|shard, _, env| shard.groups.committed(high_watermark, env));
+    }
+
+    fn end_call(&mut self, has_faults: bool) {
+        let Self { shard, plugin, random, now, .. } = self;
+        let (manager, groups) = shard.as_mut().map(|it| (&mut it.manager, &it.groups)).unzip();
+        plugin.end_call(has_faults, manager.zip(groups.as_ref()), random, *now);
+        self.wait(0);
+    }
+
+    /// The log keeps this many batches. The broker resigns if it loses none, and else crashes.
+    fn crash(&mut self, batches: usize) {
+        if batches == self.batches.len() {
+            self.call(|shard, _, env| {
+                shard.groups.close(env);
+                shard.manager.unloaded();
+            });
+            assert_eq!(self.connections.at_coordinator, BTreeMap::new());
+            while self.plugin.has_calls() && !self.connections.at_manager.is_empty() {
+                self.end_call(true);
+            }
+            assert_eq!(self.connections.at_manager, BTreeSet::new());
+        }
+        self.shard = None;
+        self.in_flight = None;
+        self.batches.truncate(batches);
+        self.connections.at_coordinator.clear();
+        self.connections.at_manager.clear();
+    }
+
+    fn load(&mut self) {
+        if self.shard.is_some() {
+            return;
+        }
+        let (config, streams) = (GroupConfig::default(), config_without_delays());
+        let mut shard = Shard::new(config.clone(), streams.clone(), self.fencing, 7);
+        if !self.declares_plugin {
+            shard.groups = GroupCoordinator::new(config.with_streams_groups(streams));
+        }
+        for (key, value) in self.batches.iter().flatten() {
+            shard.groups.replay(key, value.as_deref()).unwrap();
+        }
+        self.shard = Some(shard);
+        self.leader_epoch += 1;
+        let (end, epoch) = (self.end_offset(self.batches.len()), self.leader_epoch);
+        let high_watermark = self.end_offset(self.committed);
+        self.call(|shard, _, env| {
+            shard.groups.loaded_at(end, high_watermark, env);
+            shard.manager.loaded(epoch, env.now).unwrap();
+        });
+    }
+
+    /// The member joins with the epoch 0, and leaves with -1. Each new group has another topology.
+    fn send_heartbeat(&mut self, group_id: &'static str, member_epoch: i32) {
+        let next_epoch = self.batches.len().try_into().unwrap();
+        self.call(|shard, connections, env| {
+            let epoch = shard.groups.topology_epochs(group_id).map_or(next_epoch, |it| it.current);
+            let topology = StreamsTopology { epoch, ..topology(1) };
+            let request = match member_epoch {
+                0 => StreamsHeartbeat { group_id, version: 1, ..join(MEMBER, &topology) },
+                _ => heartbeat(group_id, member_epoch),
+            };
+            shard.groups.streams_heartbeat(connections.open(group_id, member_epoch), &request, env);
+        });
+    }
+
+    fn push(&mut self, group_id: &'static str) {
+        self.asked.remove(group_id);
+        self.call(|Shard { groups, manager }, connections, env| {
+            let topology_epoch = groups.topology_epochs(group_id).map_or(0, |it| it.current);
+            let push = PushRequest { group_id, topology_epoch, ..PUSH_REQUEST };
+            connections.at_manager.insert(manager.push(&push, &&*groups, env.random, env.now));
+        });
+    }
+
+    fn delete_groups(&mut self) {
+        self.call(|Shard { groups, manager }, connections, env| {
+            connections.at_manager.insert(manager.delete_groups(GROUPS, &&*groups, env.now));
+        });
+    }
+
+    fn join_as_classic_member(&mut self, group_id: &'static str) {
+        let join = JoinGroup {
+            version: 9,
+            group_id,
+            member_id: "",
+            instance_id: None,
+            client_id: "classic",
+            client_host: "/10.0.0.1",
+            session_timeout_ms: 6_000,
+            rebalance_timeout_ms: 6_000,
+            protocol_type: "consumer",
+            protocols: &[GroupProtocol { name: "range", metadata: &Bytes::new() }],
+        };
+        self.call(|shard, it, env| shard.groups.join(it.open(group_id, 0), &join, env));
+    }
+
+    /// The stored epoch in the last committed record of a streams group, unless it is removed.
+    fn recorded(&self, group_id: &str) -> Option<StoredEpoch> {
+        let key = GroupRecordKey { record_type: GroupRecordType::StreamsGroupMetadata, group_id };
+        let mut records = self.batches[..self.committed].iter().flatten();
+        let (_, value) = records.rfind(|it| GroupRecordKey::decode(&it.0) == Ok(key))?;
+        let value = StreamsGroupMetadataValue::decode(value.as_ref()?).unwrap();
+        Some(Belief::of_value(&value).unwrap().stored)
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let check = |id| self.plugin.check(id, self.recorded(id).unwrap_or(StoredEpoch::None));
+        GROUPS.into_iter().try_for_each(check)
+    }
+
+    /// Completes all writes and plugin calls without faults.
+    fn flush(&mut self) -> Result<(), String> {
+        self.is_failing = false;
+        while self.in_flight.is_some()
+            || self.committed < self.batches.len()
+            || self.plugin.has_calls()
+        {
+            self.append();
+            self.commit(self.batches.len());
+            if self.plugin.has_calls() {
+                self.end_call(false);
+            }
+            self.check()?;
+        }
+        Ok(())
+    }
+
+    /// Without further faults and heartbeats, each request gets its response, and each group expires.
+    fn clean_up(&mut self) -> Result<(), String> {
+        self.load();
+        for _ in 0..6 {
+            self.flush()?;
+            self.wait(CLEANUP_MS);
+        }
+        self.flush()?;
+        let Connections { at_coordinator, at_manager, .. } = &self.connections;
+        assert_eq!((at_coordinator.len(), at_manager.len()), (0, 0));
+        let kept = GROUPS.into_iter().find(|id| self.recorded(id).is_some());
+        kept.map_or(Ok(()), |group_id| Err(format!("{group_id} never expires")))
+    }
+
+    /// Returns the first difference between the records and the plugin, and the warnings until then.
+    fn simulate(&mut self) -> (Result<(), String>, Vec<String>) {
+        host_mistakes(|| {
+            for _ in 0..STEPS {
+                self.step();
+                self.check()?;
+            }
+            self.clean_up()
+        })
+    }
+}
+
+fn heartbeat(group_id: &str, member_epoch: i32) -> StreamsHeartbeat<'_> {
+    StreamsHeartbeat { group_id, version: 1, ..minimal_heartbeat(MEMBER, member_epoch) }
+}
+
+#[test]
+fn the_guides_shard_loses_and_leaks_no_description_and_gets_no_warning() {
+    for fencing in FENCINGS {
+        let runs_with_a_push = seeds(50).filter(|&seed| {
+            let mut broker = Broker::new(seed, fencing, true);
+            assert_eq!(broker.simulate(), (Ok(()), vec![]), "seed {seed}, {fencing:?}");
+            broker.connections.has_stored
+        });
+        assert!(runs_with_a_push.count() > 0, "{fencing:?}");
+    }
+}
+
+#[test]
+fn a_description_is_requested_and_stored_and_then_deleted_before_its_group_is_removed() {
+    let group_id = GROUPS[0];
+    for is_converted in [false, true] {
+        let mut broker = Broker::new(0, Fencing::Tokens, true);
+        broker.load();
+        broker.send_heartbeat(group_id, 0);
+        broker.flush().unwrap();
+        assert_eq!(broker.asked, [group_id].into());
+        broker.push(group_id);
+        broker.send_heartbeat(group_id, -1);
+        broker.flush().unwrap();
+        assert_eq!(broker.recorded(group_id), TopologyEpoch::new(0).map(StoredEpoch::Held));
+        if is_converted {
+            broker.join_as_classic_member(group_id);
+            broker.flush().unwrap();
+            assert_eq!(broker.recorded(group_id), Some(StoredEpoch::None));
+            broker.join_as_classic_member(group_id);
+        } else {
+            broker.delete_groups();
+        }
+        broker.flush().unwrap();
+        assert_eq!((broker.recorded(group_id), broker.connections.at_coordinator.len()), (None, 0));
+    }
+}
+
+#[test]
+fn a_plugin_that_is_not_declared_is_named_before_a_description_leaks() {
+    let runs = (0..1_000).map(|seed| Broker::new(seed, Fencing::Tokens, false).simulate());
+    let harmful: Vec<_> = runs.filter(|(result, _)| result.is_err()).take(10).collect();
+    assert_eq!(harmful.len(), 10);
+    for (_, warnings) in harmful {
+        assert_eq!(warnings[0], "StreamsConfig::with_description_plugin");
+    }
+}
