@@ -38,6 +38,7 @@ mod mistakes;
     reason = "a model, written to be read"
 )]
 mod mixed_protocols;
+mod own_image;
 #[cfg(feature = "share")]
 mod peer_errors;
 mod reconcile;

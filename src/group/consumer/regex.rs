@@ -1,7 +1,7 @@
 //! Regex subscriptions. The host (the broker that embeds this crate) resolves them to topics.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::group::{ConsumerContext, ConsumerGroupMut, ConsumerRecord, ResolvedRegex};
@@ -25,16 +25,18 @@ pub struct ResolvedExpressions<'a> {
     /// When the resolution began.
     pub started: Timestamp,
     /// Every requested regex, in any order, with its matching topics. A regex that matches nothing
-    /// has an empty list.
+    /// has an empty list. A regex matches only whole topic names.
     pub topics: &'a [(&'a str, &'a [&'a str])],
 }
 
 /// The coordinator-wide state of regex resolution.
 #[derive(Clone, Debug, Default)]
 pub(in crate::group) struct RegexResolutions {
-    /// The groups whose regexes the host is resolving.
-    pub(in crate::group) running: BTreeSet<Box<str>>,
+    /// The groups whose regexes the host is resolving, each with the image's offset at the request.
+    pub(in crate::group) running: BTreeMap<Box<str>, i64>,
     pub(in crate::group) new_topics: NewTopics,
+    /// How many created topics the host has reported. Unlike the image's offset, this always rises.
+    pub(in crate::group) created_topics: u64,
 }
 
 /// Asks the host to resolve the regexes of a group.
@@ -77,20 +79,26 @@ impl ConsumerGroupMut<'_> {
 
     /// Asks the host to resolve all regexes of the group, if a refresh is due. Returns whether this
     /// retries a failed resolution.
+    ///
+    /// Deviation: each created topic makes a refresh due. In Kafka it does only if the image's offset
+    /// is above that of the last resolution.
     pub(super) fn resolve_if_due(&mut self, request: RequestId, before: GroupRegexes) -> bool {
         let subscribed = self.group.typed.subscribed_regexes;
         if !self.backoff.may_resolve(self.now) {
             return false;
         }
         let ConsumerContext { config, resolutions, resolver, .. } = &mut self.context;
-        let is_running = resolutions.running.contains(self.id);
-        let regexes = GroupRegexes { subscribed, is_running, ..before };
+        let is_running = resolutions.running.contains_key(self.id);
+        // A created topic makes a resolution due just as a new regex does.
+        let has_new = before.has_new || self.backoff.resolved_topics < resolutions.created_topics;
+        let regexes = GroupRegexes { subscribed, has_new, is_running, ..before };
         if !config.regex_refresh.is_due(regexes, resolutions.new_topics, self.time) {
             return false;
         }
         let in_use = self.group.regex_entries().filter(|(_, regex)| regex.subscribers > 0);
         let regexes = in_use.map(|(regex, _)| regex.into()).collect();
-        resolutions.running.insert(self.id.into());
+        resolutions.running.insert(self.id.into(), self.image.offset());
+        self.backoff.resolved_topics = resolutions.created_topics;
         resolver.resolve(request, self.id.into(), regexes);
         self.backoff.take_failed_resolution()
     }

@@ -318,11 +318,18 @@ impl GroupCoordinator {
 
     /// Reports a metadata image change; `env` has the new image. Consumer and streams groups that
     /// subscribe to a changed topic check at their next heartbeat whether they need a new
-    /// assignment. Call it for each change. O(changed topics and their subscribed groups), and
-    /// with share groups O(groups) if a topic is deleted.
+    /// assignment. After a created topic, regular expressions are resolved again. Call it for each
+    /// change. A host with an image of its own lists the changes with [`ImageChanges::new`].
+    ///
+    /// O(changed topics and their subscribed groups), and with share groups O(groups) if a topic is
+    /// deleted.
     pub fn image_changed(&mut self, changes: &ImageChanges, env: &mut GroupEnv<'_>) {
-        self.host_calls.check.made(Call::ImageChanged);
-        self.per_type.resolutions.new_topics.on_image(env.image.offset(), changes.created().len());
+        if !changes.is_empty() {
+            self.host_calls.check.made(Call::ImageChanged);
+        }
+        let (resolutions, created) = (&mut self.per_type.resolutions, changes.created().len());
+        resolutions.new_topics.on_image(env.image.offset(), created);
+        resolutions.created_topics += created as u64;
         self.last_write_before_image = self.runtime.journal.last_write();
         let affected = self.subscriptions.on_image_changes(changes, env.image);
         let affected: Vec<GroupKey> = affected.filter_map(|id| self.groups.key(id)).collect();

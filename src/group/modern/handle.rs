@@ -157,6 +157,9 @@ pub(in crate::group) struct Backoff {
     rebalance: Option<(Monotonic, bool)>,
     /// The deadline for regex resolution.
     resolution: Option<Monotonic>,
+    /// How many created topics the host had reported when the last resolution began. 0 if that
+    /// has failed.
+    pub(in crate::group) resolved_topics: u64,
 }
 
 impl Backoff {
@@ -196,5 +199,6 @@ impl Backoff {
 
     pub(in crate::group) fn resolution_failed(&mut self, now: Monotonic) {
         self.resolution = Some(now.saturating_add(MIN_REFRESH_INTERVAL_MS));
+        self.resolved_topics = 0;
     }
 }
