@@ -1,6 +1,7 @@
 //! Heartbeats of classic members, and rebalances of a group of 100 members, in coordinators with
 //! 1,000 to 1,000,000 groups.
 
+use crate::base_offset::base_offset;
 use bytes::Bytes;
 use criterion::Criterion;
 use kafka_coordination::group::{
@@ -118,7 +119,7 @@ impl Host {
         while let Some(output) = groups.poll() {
             match output {
                 GroupOutput::Append(write) => {
-                    groups.appended(write.id(), Ok(0), env);
+                    groups.appended(write.id(), Ok(base_offset(&write)), env);
                     groups.committed(i64::MAX, env);
                     black_box(write);
                 }

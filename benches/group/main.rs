@@ -14,6 +14,8 @@
 )]
 
 mod assignors;
+#[path = "../../tests/support/base_offset.rs"]
+mod base_offset;
 mod changes;
 mod classic;
 mod cluster;

@@ -34,6 +34,8 @@ const ORDERS: TopicId = TopicId::from_u128(7);
 const PARTITIONS: i32 = 4;
 /// The racks of the brokers 0 and 1, and of the consumers 0 and 1.
 const RACKS: [&str; 2] = ["east", "west"];
+/// The wall-clock time at which the example begins.
+const START_TIME_MS: i64 = 1_700_000_000_000;
 
 fn new_coordinator() -> GroupCoordinator {
     let config = GroupConfig::default().with_consumer_assignors(vec![Arc::new(RackAssignor)]);
@@ -49,7 +51,8 @@ struct Host {
     /// In production, use a cryptographically secure generator, and generate the seed for
     /// `GroupConfig::with_hash_seed` with it.
     random: SeededRandom,
-    /// A broker has two clocks: a monotonic one for deadlines, and the wall clock for records.
+    /// The simulated time. A broker reads two clocks: a monotonic one for deadlines, and the wall
+    /// clock for records, since that goes on across restarts.
     now: i64,
     responses: Vec<(u64, GroupResponse)>,
 }
@@ -58,7 +61,7 @@ impl Host {
     fn call(&mut self, call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
         let mut env = GroupEnv {
             now: Monotonic::from_millis(self.now),
-            time: Timestamp::from_millis(self.now),
+            time: Timestamp::from_millis(START_TIME_MS + self.now),
             image: &self.image,
             random: &mut self.random,
         };

@@ -41,6 +41,11 @@ fn replay(offsets: &mut Offsets, write: &GroupWrite) {
     }
 }
 
+/// A transaction marker has no records, and takes one offset.
+fn offset_count(write: &GroupWrite) -> i64 {
+    i64::try_from(write.records().count().max(1)).expect("few records")
+}
+
 #[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
 fn run(mut input: Input<'_>) {
     let config = OffsetsConfig::default()
@@ -62,6 +67,7 @@ fn run(mut input: Input<'_>) {
     }
     offsets.loaded_at(0, 0);
     let (mut last_request_id, mut pending_requests) = (0, BTreeSet::new());
+    let mut end_offset = 0;
     let mut in_flight_write: Option<GroupWrite> = None;
     while !input.0.is_empty() {
         let operation = input.byte();
@@ -152,7 +158,8 @@ fn run(mut input: Input<'_>) {
                         offsets.appended(write.id(), Err(ErrorCode::NotEnoughReplicas));
                     } else {
                         replay(&mut replayed, &write);
-                        offsets.appended(write.id(), Ok(0));
+                        offsets.appended(write.id(), Ok(end_offset));
+                        end_offset += offset_count(&write);
                         offsets.committed(i64::MAX);
                     }
                 }
@@ -162,7 +169,8 @@ fn run(mut input: Input<'_>) {
     }
     while let Some(write) = in_flight_write.take() {
         replay(&mut replayed, &write);
-        offsets.appended(write.id(), Ok(0));
+        offsets.appended(write.id(), Ok(end_offset));
+        end_offset += offset_count(&write);
         offsets.committed(i64::MAX);
         execute_effects(&mut offsets, &mut in_flight_write, &mut pending_requests);
     }

@@ -45,7 +45,8 @@
 //! [polls](GroupCoordinator::poll) outputs, and executes them in order.
 //!
 //! A [`GroupShard`](crate::broker::GroupShard) joins the coordinator to its log, and makes most of
-//! the calls on this page. Start there, unless the host has a log of its own kind.
+//! the calls on this page. Start there, unless the host has a store of its own kind. Then follow
+//! `docs/modules/group.md`, and copy `examples/stored_groups` of the repository.
 //!
 //! A broker that keeps committed offsets in a store of its own can take only the membership from the
 //! coordinator, and needs no log for it. Copy `examples/membership.rs` of the repository: it has the
@@ -185,8 +186,8 @@
 //! | the outcome of an append is unknown | [`close`](GroupCoordinator::close), then load the partition into a new coordinator |
 //! | another broker is elected | [`close`](GroupCoordinator::close), then execute the remaining outputs |
 //!
-//! Continue the replay if a `replay` method returns an error; after the load these methods do
-//! nothing. Each `handle_timeout` handles one deadline: call it until the next is in the future.
+//! Continue the replay if a `replay` method returns an error. After `loaded_at` these methods only log
+//! a warning. Each `handle_timeout` handles one deadline: call it until the next is in the future.
 //! Without `image_changed` for each change of the metadata, consumer groups can miss new
 //! partitions, and the offsets of deleted topics stay. A host that does not resolve regular
 //! expressions rejects them, with [`TopicExpression::compiles`].
@@ -209,12 +210,14 @@
 //!
 //! Without `loaded_at`, `poll`, `appended`, `committed` or `handle_timeout`, or with a monotonic clock
 //! that stands still, consumers wait for a rebalance forever. Without `image_changed` or `resolved`,
-//! partitions get no consumer. The coordinator logs a warning that names the call, once requests and
-//! timeouts have found the same work undone three times, over at least five seconds.
+//! partitions get no consumer. The coordinator logs a warning that names the call, once the same work
+//! has stayed undone for some seconds. It warns at once of log offsets that go back, and of a replay
+//! after `loaded_at`.
 //!
 //! The warning has the field `host_must` if only a mistake explains it. Slow I/O looks like a missing
 //! `loaded_at`, `appended`, `committed` or `resolved`, so those warnings have the field `waits_for`.
-//! They are logged only for a load that makes no progress, and for the first write or resolution.
+//! They are logged for a load that makes no progress, for the first resolution, and for requests that
+//! time out waiting for the log, at most once in ten seconds.
 //!
 //! The crate does not see these mistakes, or sees them late:
 //!
@@ -227,7 +230,13 @@
 //! | `validate_offset_commit`, with its own store | A member that has lost a partition overwrites the offset of its successor. |
 //! | `end_transaction`, and appends the marker itself | The offsets stay pending until the next load, and consumers that need stable offsets wait. |
 //! | `configure` | The group has the broker's config. |
-//! | `image_changed`, `resolved`, `appended` or `committed`, but only sometimes | Partitions get no consumer, or requests time out. The check of the image also covers only 64 topics. |
+//! | the sync to disk before `committed`, or the error of a failed write | A crash loses acknowledged commits. |
+//! | removing a write that it reports as failed | The next load has changes that were rolled back. |
+//! | the code `KafkaStorageError` for a failed write | Most other codes reach the client, which does not retry its commit. |
+//! | the [tombstone of a downgrade](GroupCoordinator::replay), in a table of keys | After a restart, partitions have no consumer, or two. |
+//! | storing its topic ids | After a restart, consumers find no committed offsets. |
+//! | a wall clock, or an [image offset](crate::metadata::MetadataImage::offset) that rises across restarts | After a restart, regular expressions miss new topics. |
+//! | `image_changed` or `resolved`, but only sometimes | Partitions get no consumer. The check of the image also covers only 64 topics. |
 //! | without a coordinator: [`subscribe`](Subscriptions::subscribe), [`on_image_changes`](Subscriptions::on_image_changes), [`request_refresh`](GroupMetadata::request_refresh) or [`commit`](GroupMetadata::commit) | A new topic or partition causes no rebalance, and so gets no consumer. |
 //!
 //! # Writes

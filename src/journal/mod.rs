@@ -73,6 +73,13 @@ impl WriteFailure {
     }
 }
 
+/// What the host reports of a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WriteReport {
+    Appended,
+    Committed,
+}
+
 /// State that keeps its own undo entries, indexed by position in the order of the changes. The
 /// journal saves the position after each operation, so callers need not report these changes.
 pub(crate) trait UndoLog {
@@ -210,6 +217,9 @@ pub(crate) struct Journal<U, T, S> {
     last_created: u64,
     last_committed: u64,
     high_watermark: i64,
+    /// The log offset after the last appended write, or after the records that were loaded.
+    pub(crate) log_end_offset: i64,
+    has_warned_of_offsets: bool,
     /// The heap size of the records and undo entries of `writes`.
     write_bytes: usize,
     undo: VecDeque<U>,
@@ -235,6 +245,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             last_created: 0,
             last_committed: 0,
             high_watermark: 0,
+            log_end_offset: 0,
+            has_warned_of_offsets: false,
             write_bytes: 0,
             undo: VecDeque::new(),
             deferred: VecDeque::new(),
@@ -395,14 +407,12 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         self.writes.front().is_some_and(|first| first.id <= sequence)
     }
 
-    /// Whether the host has polled a write, and has not reported the result of its append.
-    pub(crate) const fn has_write_in_flight(&self) -> bool {
-        self.in_flight.is_some()
-    }
-
-    /// Whether a write is appended, and no write was ever committed.
-    pub(crate) const fn awaits_first_commit(&self) -> bool {
-        self.appended > 0 && self.last_committed == 0
+    /// The report of the host that the oldest write waits for, if the host has polled that write.
+    pub(crate) fn awaited_report(&self) -> Option<WriteReport> {
+        if self.appended > 0 {
+            return Some(WriteReport::Committed);
+        }
+        self.in_flight.map(|_| WriteReport::Appended)
     }
 
     /// Returns the next write to append, or `None` while another write is in flight.
@@ -432,6 +442,17 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         let code = match result {
             Ok(first_offset) => {
                 write.end_offset = first_offset.saturating_add(write.end_offset);
+                let log_end_offset = mem::replace(&mut self.log_end_offset, write.end_offset);
+                if first_offset < log_end_offset && !self.has_warned_of_offsets {
+                    self.has_warned_of_offsets = true;
+                    warn!(
+                        host_must = "give each record the next offset of the log",
+                        first_offset,
+                        log_end_offset,
+                        "a write was appended below the end of the log, so requests are \
+                         acknowledged before their records are durable, or never"
+                    );
+                }
                 self.appended += 1;
                 self.committed(self.high_watermark);
                 return None;

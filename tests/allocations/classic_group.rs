@@ -1,6 +1,7 @@
 //! Heartbeats and rebalances of a classic group.
 
 use crate::allocations;
+use crate::base_offset::base_offset;
 use bytes::Bytes;
 use kafka_coordination::group::{
     GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupProtocol, GroupResponse, Heartbeat,
@@ -26,7 +27,7 @@ fn call_and_commit(
     while let Some(effect) = groups.poll() {
         match effect {
             GroupOutput::Append(write) => {
-                groups.appended(write.id(), Ok(0), env);
+                groups.appended(write.id(), Ok(base_offset(&write)), env);
                 groups.committed(i64::MAX, env);
             }
             GroupOutput::Respond { response, .. } => last = Some(response),

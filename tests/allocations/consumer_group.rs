@@ -1,6 +1,7 @@
 //! Steady-state heartbeats of a consumer group.
 
 use crate::allocations;
+use crate::base_offset::base_offset;
 use kafka_coordination::group::{
     ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse,
     TopicExpression,
@@ -29,7 +30,7 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
         while let Some(effect) = groups.poll() {
             match effect {
                 GroupOutput::Append(write) => {
-                    groups.appended(write.id(), Ok(0), env);
+                    groups.appended(write.id(), Ok(base_offset(&write)), env);
                     groups.committed(i64::MAX, env);
                 }
                 GroupOutput::Respond {

@@ -4,6 +4,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test program, which fails by panicking")]
 
+#[path = "../support/base_offset.rs"]
+mod base_offset;
 mod bounded_group;
 mod broker;
 mod classic_group;

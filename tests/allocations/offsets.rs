@@ -1,6 +1,7 @@
 //! Offset commits of an existing group.
 
 use crate::allocations;
+use crate::base_offset::base_offset;
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, OffsetToCommit, Offsets, OffsetsConfig, OffsetsEffect,
 };
@@ -11,7 +12,7 @@ const WALL_CLOCK_TIME: Timestamp = Timestamp::from_millis(1_000);
 
 /// Commits the offsets of 20 partitions. The append to the log ends with `result`. A commit with
 /// `version` 8 is rejected.
-fn commit(offsets: &mut Offsets, version: i16, metadata: &str, result: Result<i64, ErrorCode>) {
+fn commit(offsets: &mut Offsets, version: i16, metadata: &str, result: Result<(), ErrorCode>) {
     let offset_to_commit = |partition| OffsetToCommit {
         topic: "orders",
         topic_id: TopicId::from_u128(1),
@@ -30,7 +31,7 @@ fn commit(offsets: &mut Offsets, version: i16, metadata: &str, result: Result<i6
     offsets.commit(RequestId(1), &commit, None, NOW, WALL_CLOCK_TIME);
     while let Some(effect) = offsets.poll_effect() {
         if let OffsetsEffect::Append(write) = effect {
-            offsets.appended(write.id(), result);
+            offsets.appended(write.id(), result.map(|()| base_offset(&write)));
             offsets.committed(i64::MAX);
         }
     }
@@ -40,9 +41,9 @@ fn warmed_up_offsets() -> Offsets {
     let mut offsets = Offsets::new(OffsetsConfig::default());
     offsets.loaded_at(0, 0);
     for _ in 0..10 {
-        commit(&mut offsets, 9, "", Ok(0));
+        commit(&mut offsets, 9, "", Ok(()));
         commit(&mut offsets, 9, "here", Err(ErrorCode::NotEnoughReplicas));
-        commit(&mut offsets, 8, "", Ok(0));
+        commit(&mut offsets, 8, "", Ok(()));
     }
     offsets
 }
@@ -50,7 +51,7 @@ fn warmed_up_offsets() -> Offsets {
 #[test]
 fn a_commit_allocates_only_its_records() {
     let mut offsets = warmed_up_offsets();
-    let count = allocations(|| (0..100).for_each(|_| commit(&mut offsets, 9, "", Ok(0))));
+    let count = allocations(|| (0..100).for_each(|_| commit(&mut offsets, 9, "", Ok(()))));
     assert_eq!(count, 100);
 }
 
@@ -60,7 +61,7 @@ fn calls_that_write_nothing_allocate_nothing() {
     let count = allocations(|| {
         for _ in 0..100 {
             // This commit is rejected.
-            commit(&mut offsets, 8, "", Ok(0));
+            commit(&mut offsets, 8, "", Ok(()));
             assert_eq!(offsets.due_groups(WALL_CLOCK_TIME).count(), 0);
             offsets.delete_topics(&[("refunds", TopicId::from_u128(2))], NOW, WALL_CLOCK_TIME);
         }
@@ -103,7 +104,7 @@ fn an_offset_takes_at_most_48_bytes() {
             offsets.commit(RequestId(1), &commit, None, NOW, WALL_CLOCK_TIME);
             while let Some(effect) = offsets.poll_effect() {
                 if let OffsetsEffect::Append(write) = effect {
-                    offsets.appended(write.id(), Ok(0));
+                    offsets.appended(write.id(), Ok(base_offset(&write)));
                     offsets.committed(i64::MAX);
                 }
             }

@@ -40,14 +40,16 @@ fn the_deprecated_calls_agree_with_their_replacements() {
     let mut new = old.clone();
 
     let (mut answers, mut counts) = (Vec::new(), [0; 2]);
+    let mut end_offset = 0;
     loop {
         match (old.poll_effect(), new.poll()) {
             (Some(GroupEffect::Append(write)), Some(GroupOutput::Append(expected))) => {
                 assert_eq!(write, expected);
                 for groups in [&mut old, &mut new] {
-                    groups.appended(write.id(), Ok(0), env);
+                    groups.appended(write.id(), Ok(end_offset), env);
                     groups.committed(i64::MAX, env);
                 }
+                end_offset += write.records().count() as i64;
                 counts[0] += 1;
             }
             (Some(GroupEffect::Resolve { request, group, expressions }), Some(expected)) => {

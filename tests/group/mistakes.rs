@@ -1,5 +1,6 @@
 //! A host leaves out one of its calls. The crate warns, or the page of `group` lists the mistake.
 
+mod log;
 mod silent;
 
 use crate::events::events;
@@ -359,14 +360,18 @@ fn a_host_whose_process_is_paused_gets_no_warning() {
 }
 
 #[test]
-fn a_log_that_stalls_after_its_first_write_gives_no_warning() {
-    for stalled in [Omitted::Appended, Omitted::Committed] {
+fn a_log_that_stalls_after_its_first_write_is_named_when_requests_time_out() {
+    for (stalled, field) in [
+        (Omitted::Appended, r#"waits_for="GroupCoordinator::appended""#),
+        (Omitted::Committed, r#"waits_for="GroupCoordinator::committed""#),
+    ] {
         let mut host = Host::new(None);
         let late = Consumer { index: 1, sends_at: 20_000, ..Consumer::default() };
         let consumers = &mut [Consumer::default(), late];
         assert_eq!(host.run(consumers, 10_000), []);
         host.omitted = Some(stalled);
-        assert_eq!(host.run(consumers, 120_000), []);
+        // The rebalance at 20 s waits for a session of 45 s, and its write then times out after 5 s.
+        assert_warned(&host.run(consumers, 120_000), field, 75_000);
         assert_eq!(consumers[1].assigned, 0);
     }
 }

@@ -1,5 +1,6 @@
 //! Limits, stats and loading of a standalone `Offsets`.
 
+use crate::base_offset::base_offset;
 use kafka_coordination::group::GroupLimit;
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, FetchedOffsets, GroupView, OffsetToCommit, Offsets,
@@ -17,7 +18,7 @@ fn commit_all_writes(offsets: &mut Offsets) -> Option<OffsetsAnswer> {
     while let Some(effect) = offsets.poll_effect() {
         match effect {
             OffsetsEffect::Append(write) => {
-                offsets.appended(write.id(), Ok(0));
+                offsets.appended(write.id(), Ok(base_offset(&write)));
                 offsets.committed(i64::MAX);
             }
             OffsetsEffect::Answer { answer: response, .. } => last = Some(response),

@@ -25,6 +25,8 @@
     reason = "tests have the standard library"
 )]
 
+#[path = "../support/base_offset.rs"]
+mod base_offset;
 mod cases;
 mod compaction;
 mod coordinator;

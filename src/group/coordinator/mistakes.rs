@@ -1,7 +1,7 @@
 //! Warnings of the calls that the host of a group coordinator leaves out.
 //!
 //! An event has the field `host_must` if only a mistake explains it. It has the field `waits_for` if
-//! slow I/O looks the same, and is then logged only for the load and for the first result of a kind.
+//! slow I/O looks the same, and is then logged for the load, the first resolution, and timeouts.
 
 use super::GroupCoordinator;
 use crate::events::{CHECK_INTERVAL_MS, CallCheck, HostCall, warn};
@@ -13,7 +13,6 @@ pub(super) enum Call {
     AdvanceClock,
     Poll,
     LoadedAt,
-    Appended,
     Committed,
     Resolved,
     ImageChanged,
@@ -51,6 +50,15 @@ impl GroupCoordinator {
         self.check_calls_except(None, env);
     }
 
+    /// Warns that the oldest waiting request times out. In a `GroupShard` no mistake can explain that.
+    pub(super) fn warn_of_timeout(&mut self, now: Monotonic) {
+        if !self.host_calls.is_in_shard {
+            let (appended, committed) =
+                ("GroupCoordinator::appended", "GroupCoordinator::committed");
+            self.runtime.warn_of_timeout(now, appended, committed);
+        }
+    }
+
     /// Like `check_host_calls`, within `handle_timeout`: the deadline that has passed is no miss.
     pub(super) fn check_host_calls_in_timeout(&mut self, env: &GroupEnv<'_>) {
         self.host_calls.check.made(Call::HandleTimeout);
@@ -85,26 +93,23 @@ impl GroupCoordinator {
     }
 
     fn missing_call(&self, env: &GroupEnv<'_>) -> Option<Call> {
-        use Call::{Appended, Committed, HandleTimeout, ImageChanged, LoadedAt, Poll, Resolved};
+        use Call::{Committed, HandleTimeout, ImageChanged, LoadedAt, Poll, Resolved};
         let (runtime, journal) = (&self.runtime, &self.runtime.journal);
         let HostCalls { check, replayed, is_in_shard, .. } = &self.host_calls;
         let is_missing = |call: &Call| match call {
             // A deadline has just passed in many calls of a correct host, so this comes last.
             HandleTimeout => self.next_deadline().is_some_and(|deadline| deadline <= env.now),
-            LoadedAt | Appended | Committed if *is_in_shard => false,
+            LoadedAt | Committed if *is_in_shard => false,
             LoadedAt => runtime.is_replaying() && self.replayed_records() == *replayed,
-            // The load waits for its high watermark, or the first write does.
-            Committed if runtime.is_loading() => !runtime.is_replaying(),
-            Committed => journal.awaits_first_commit(),
+            Committed => runtime.is_loading() && !runtime.is_replaying(),
             _ if !check.was_never_made(*call) => false,
             // The host of a shard need not poll while it replays the log.
             Poll => !runtime.is_loading() && (!runtime.effects.is_empty() || !journal.is_idle()),
-            Appended => journal.has_write_in_flight(),
             Resolved => !self.per_type.resolutions.running.is_empty(),
             ImageChanged => self.subscriptions.has_stale_topic(env.image),
             Call::AdvanceClock => false,
         };
-        let calls = [Poll, LoadedAt, Appended, Committed, Resolved, ImageChanged, HandleTimeout];
+        let calls = [Poll, LoadedAt, Committed, Resolved, ImageChanged, HandleTimeout];
         calls.into_iter().find(is_missing)
     }
 }
@@ -126,11 +131,6 @@ impl Call {
                 waits_for = "GroupCoordinator::loaded_at",
                 "the group coordinator refuses requests, and its load makes no progress: either the \
                  log is slow to read, or the host does not call loaded_at"
-            ),
-            Self::Appended => warn!(
-                waits_for = "GroupCoordinator::appended",
-                "the first write of the group coordinator has no result: either the log is slow, or \
-                 the host does not call appended"
             ),
             Self::Committed => warn!(
                 waits_for = "GroupCoordinator::committed",

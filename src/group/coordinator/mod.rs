@@ -109,7 +109,8 @@ type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 ///
 /// // The log is empty, so there is nothing to replay.
 /// let mut groups = GroupCoordinator::new(GroupConfig::default());
-/// groups.loaded_at(0, 0, &mut env);
+/// let mut end_offset = 0;
+/// groups.loaded_at(end_offset, end_offset, &mut env);
 ///
 /// let joins = ConsumerHeartbeat {
 ///     group_id: "billing",
@@ -128,10 +129,11 @@ type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 /// };
 /// groups.consumer_heartbeat(RequestId(1), &joins, &mut env);
 ///
-/// // The response waits until the group's records are committed. This log has no other replicas.
+/// // The response waits until the group's records are committed. Each takes one offset.
 /// let Some(GroupOutput::Append(write)) = groups.poll() else { unreachable!() };
-/// groups.appended(write.id(), Ok(0), &mut env);
-/// let end_offset = write.records().count() as i64;
+/// groups.appended(write.id(), Ok(end_offset), &mut env);
+/// end_offset += write.records().count() as i64;
+/// // This log has no other replicas, so the records are committed once they are synced to disk.
 /// groups.committed(end_offset, &mut env);
 /// let Some(GroupOutput::Respond { response, .. }) = groups.poll() else { unreachable!() };
 /// let GroupResponse::ConsumerGroupHeartbeat(Ok(response)) = response else { unreachable!() };
@@ -238,7 +240,14 @@ impl GroupCoordinator {
     }
 
     /// Reports the result of an append: the base offset, or the error code with which the log
-    /// rejected the write. An error means that none of its records is or will be in the log.
+    /// rejected the write.
+    ///
+    /// If offsets go back, requests are acknowledged before their records are durable. So each
+    /// record takes one offset, and a write begins at or after the end of the previous one, or of
+    /// the load. That also holds after a compaction. The coordinator warns of a lower offset.
+    ///
+    /// An error means that none of the records is or will be in the log. Most error codes reach the
+    /// client as they are, so report a failed disk as `KafkaStorageError`, on which clients retry.
     ///
     /// If the outcome is unknown, [close](Self::close) the coordinator. Once the write can no
     /// longer reach the log, load the partition into a new coordinator. A repeated result, and a
@@ -249,7 +258,6 @@ impl GroupCoordinator {
         result: Result<i64, ErrorCode>,
         env: &mut GroupEnv<'_>,
     ) {
-        self.host_calls.check.made(Call::Appended);
         match self.runtime.journal.appended(write, result) {
             Some(rollback) => self.roll_back_write(write, rollback, env),
             None => self.complete_deferred(env),
@@ -257,8 +265,11 @@ impl GroupCoordinator {
     }
 
     /// Reports the partition's high watermark: all records below `offset` are committed. This
-    /// releases the responses that wait for those records. A host without replication calls this
-    /// after each [append](Self::appended), with the log end offset.
+    /// releases the responses that wait for those records.
+    ///
+    /// A crash loses acknowledged commits if their records were only [appended](Self::appended). So
+    /// a host without replication calls this after each sync to disk, with the offset after the
+    /// last synced record. If a sync fails, [close](Self::close) the coordinator and load a new one.
     ///
     /// Report only a high watermark of the coordinator's own leader epoch. A broker that has become
     /// a follower truncates its log, and its high watermark then advances over the new leader's
@@ -290,7 +301,10 @@ impl GroupCoordinator {
         match timer {
             Some((due, timer)) if due == first => self.timer_fired(timer, env),
             _ if self.next_expiration == Some(first) => self.expire_offsets(env),
-            _ => self.runtime.journal.time_out(),
+            _ => {
+                self.warn_of_timeout(env.now);
+                self.runtime.journal.time_out();
+            }
         }
         self.complete_deferred(env);
     }

@@ -442,6 +442,9 @@ impl Offsets {
     /// error means that none of the records is or will be in the log. If the outcome is unknown,
     /// [close](Self::close) this instance and reload the partition. A repeated result, and a late
     /// result of [another instance's write](GroupWriteId), are ignored.
+    ///
+    /// [`GroupCoordinator::appended`](crate::group::GroupCoordinator::appended) has the rules for
+    /// offsets and error codes.
     pub fn appended(&mut self, write: GroupWriteId, result: Result<i64, ErrorCode>) {
         if let Some(rollback) = self.runtime.journal.appended(write, result) {
             for DeletedGroup(group_id) in rollback.undo {
@@ -469,6 +472,7 @@ impl Offsets {
     /// committed later. Call it until [`next_deadline`](Self::next_deadline) is in the future.
     pub fn handle_timeout(&mut self, now: Monotonic) {
         if self.next_deadline().is_some_and(|due| due <= now) {
+            self.runtime.warn_of_timeout(now, "Offsets::appended", "Offsets::committed");
             self.runtime.journal.time_out();
             self.complete_deferred();
         }

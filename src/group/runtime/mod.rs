@@ -9,7 +9,9 @@ pub(crate) use crate::journal::WriteFailure;
 pub use crate::journal::{GroupWrite, GroupWriteId, GroupWriteKind};
 pub use limits::{GroupLimit, GroupStats};
 
-pub(super) use crate::journal::{Deadline, Journal, Records, RecordsSize, Rollback, UndoLog};
+pub(super) use crate::journal::{
+    Deadline, Journal, Records, RecordsSize, Rollback, UndoLog, WriteReport,
+};
 pub(super) use limits::{Limits, Quota, Usage};
 pub(super) use timers::{TimeoutKind, Timer, TimerKey, Timers};
 pub(super) use totals::{Charge, ListedState, Totals};
@@ -19,6 +21,7 @@ use core::fmt;
 
 use crate::coordinator::Status;
 use crate::error_code::ErrorCode;
+use crate::events::{WarningInterval, warn};
 use crate::group::heap::{self, HeapSize};
 use crate::metadata::MetadataImage;
 use crate::random::Random;
@@ -48,7 +51,11 @@ pub(super) struct Runtime<U, T, E, S> {
     status: Status,
     /// The log end offset, from the end of the replay until the high watermark reaches it.
     log_end_offset: Option<i64>,
+    /// Whether to warn of a replayed record: from the end of the replay until the first warning. A
+    /// replay may rightly go on if the coordinator is closed during it.
+    warns_of_replay: bool,
     commit_timeout_ms: i32,
+    timeout_warning: WarningInterval,
     /// The limits, with zero usage. The method `quota` fills in the current usage.
     pub(super) quota: Quota,
     pub(super) journal: Journal<U, T, S>,
@@ -57,15 +64,13 @@ pub(super) struct Runtime<U, T, E, S> {
 }
 
 impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
-    pub(super) const fn new(
-        journal: Journal<U, T, S>,
-        commit_timeout_ms: i32,
-        limits: Limits,
-    ) -> Self {
+    pub(super) fn new(journal: Journal<U, T, S>, commit_timeout_ms: i32, limits: Limits) -> Self {
         Self {
             status: Status::Loading,
             log_end_offset: None,
+            warns_of_replay: false,
             commit_timeout_ms,
+            timeout_warning: WarningInterval::default(),
             quota: Quota { limits, used: Usage::NONE, pending_bytes: 0, loaded: Usage::NONE },
             journal,
             timers: Timers::new(),
@@ -92,6 +97,13 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
 
     /// Counts the next record or marker of the log. Returns whether it is to be replayed.
     pub(super) fn begin_replay(&mut self) -> bool {
+        if core::mem::take(&mut self.warns_of_replay) {
+            warn!(
+                host_must = "replay into a new coordinator, before loaded_at",
+                "records are replayed after the load and ignored, so their groups and committed \
+                 offsets are lost"
+            );
+        }
         self.journal.replayed += u64::from(self.is_replaying());
         self.is_replaying()
     }
@@ -101,6 +113,8 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
         let was_replaying = self.is_replaying();
         if was_replaying {
             self.log_end_offset = Some(log_end_offset);
+            self.journal.log_end_offset = log_end_offset;
+            self.warns_of_replay = true;
         }
         was_replaying
     }
@@ -108,6 +122,8 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
     /// Begins to serve requests. Returns whether the partition was loading.
     pub(super) const fn end_load(&mut self) -> bool {
         let was_loading = self.is_loading();
+        // The deprecated `loaded` ends the replay too.
+        self.warns_of_replay |= self.is_replaying();
         if was_loading {
             (self.status, self.log_end_offset) = (Status::Ready, None);
         }
@@ -153,6 +169,19 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
     pub(super) fn committed(&mut self, high_watermark: i64) -> bool {
         self.journal.committed(high_watermark);
         self.log_end_offset.is_some_and(|end| end <= high_watermark)
+    }
+
+    /// Warns that a request times out for the log. The last two arguments are the host's calls.
+    pub(super) fn warn_of_timeout(&mut self, now: Monotonic, appended: &str, committed: &str) {
+        if let Some(report) = self.journal.awaited_report()
+            && self.timeout_warning.is_due(now)
+        {
+            warn!(
+                waits_for = if report == WriteReport::Appended { appended } else { committed },
+                "a request has timed out waiting for the log: either the log is slow, or the host \
+                 does not report each write with its base offset or error, and then its end offset"
+            );
+        }
     }
 
     /// Returns a lower bound on when the next timer fires or deferred event times out. O(1).
@@ -209,9 +238,11 @@ impl<G, U: From<G> + HeapSize, T, S: Store> GroupJournal<G> for Journal<U, T, S>
 pub struct GroupEnv<'a> {
     /// The monotonic time, for deadlines.
     pub now: Monotonic,
-    /// The wall-clock time, for timestamps in records.
+    /// The wall-clock time. Records store it, so with a clock that restarts with the process,
+    /// regular expressions miss new topics and offsets expire at the wrong time.
     pub time: Timestamp,
-    /// The metadata image, with the cluster's topics.
+    /// The metadata image, with the cluster's topics. A topic that gets another id at a restart
+    /// loses its committed offsets.
     pub image: &'a dyn MetadataImage,
     /// The source of member ids. They should be unguessable, so use a cryptographic generator.
     pub random: &'a mut dyn Random,

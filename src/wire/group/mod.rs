@@ -88,7 +88,8 @@
 //!     random: &mut SeededRandom::new(7),
 //! };
 //! let mut groups = GroupCoordinator::new(GroupConfig::default());
-//! groups.loaded_at(0, 0, env);
+//! let mut end_offset = 0;
+//! groups.loaded_at(end_offset, end_offset, env);
 //! // In-flight requests, by the request id passed to the coordinator.
 //! let mut waiting: HashMap<RequestId, (Preamble, PendingCommit)> = HashMap::new();
 //!
@@ -113,8 +114,9 @@
 //!     match output {
 //!         // This log appends and commits every write immediately.
 //!         GroupOutput::Append(write) => {
-//!             groups.appended(write.id(), Ok(0), env);
-//!             groups.committed(1, env);
+//!             groups.appended(write.id(), Ok(end_offset), env);
+//!             end_offset += write.records().count() as i64;
+//!             groups.committed(end_offset, env);
 //!         }
 //!         GroupOutput::Respond { request, response: reply } => {
 //!             let (preamble, pending) = waiting.remove(&request).ok_or("one response")?;
