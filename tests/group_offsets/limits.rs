@@ -150,3 +150,26 @@ fn the_memory_of_a_group_follows_its_offsets_in_few_steps() {
     sizes.dedup();
     assert!(sizes.len() < 100, "each step copies the offsets: {sizes:?}");
 }
+
+#[test]
+fn a_commit_for_many_new_topics_leaves_the_reserve_to_other_groups() {
+    const BYTES_MAX: usize = 1 << 20;
+    let names: Vec<_> = (0..4_900).map(|index| format!("{index:08}")).collect();
+    for (topics, expected) in [(1_000, Ok(())), (4_900, Err(GroupLimit::Bytes { max: BYTES_MAX }))]
+    {
+        let mut offsets = Offsets::new(OffsetsConfig::default().with_bytes_max(BYTES_MAX));
+        offsets.loaded_at(0, 0);
+        commit(&mut offsets, "g", 0).unwrap();
+        let mirrored = names.iter().take(topics).zip(2..).map(|(name, id)| offset(name, id, 0));
+        let with_metadata = vec![OffsetToCommit { metadata: "metadata", ..offset("t", 1, 0) }];
+        let results =
+            [("mirror", mirrored.collect()), ("g", with_metadata)].map(|(id, partitions)| {
+                send_commit(&mut offsets, id, &partitions);
+                let Some(OffsetsAnswer::Commit(result)) = commit_all_writes(&mut offsets) else {
+                    panic!("no response")
+                };
+                result.map(drop)
+            });
+        assert_eq!(results, [expected.map_err(OffsetsError::from), Ok(())]);
+    }
+}

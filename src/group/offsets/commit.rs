@@ -1,6 +1,8 @@
 //! `OffsetCommit` and `TxnOffsetCommit`: member validation, limits, and the records.
 
-use super::pages::{OffsetMetadata, PAGE_BYTES, Slot};
+use alloc::vec::Vec;
+
+use super::pages::{OffsetMetadata, PAGE_BYTES, PAGE_MAP_BYTES, Slot};
 use super::request::{
     Caller, CommitOffsets, OffsetToCommit, OffsetsError, Producer, RefusedPartitions, is_same_str,
 };
@@ -137,12 +139,16 @@ impl OffsetStore {
     ) -> Usage {
         let expires = commit.retention_ms.is_some_and(|ms| ms != -1);
         let same_page = |one: &OffsetToCommit<'_>, next: &OffsetToCommit<'_>| {
-            is_same_str(one.topic, next.topic) && Slot::is_same_page(one.partition, next.partition)
+            one.topic_id == next.topic_id
+                && is_same_str(one.topic, next.topic)
+                && Slot::is_same_page(one.partition, next.partition)
         };
         let (mut added, mut freed) = (Usage::NONE, 0);
+        let stored = self.find_group(commit.group_id.into()).and_then(|key| self.groups.get(key));
         for chunk in commit.offsets.chunk_by(same_page) {
-            let name = chunk.first().map_or("", |first| first.topic);
-            let keys = group.and_then(|group| Some((group, self.find_topic(name.into())?)));
+            let [first, ..] = chunk else { continue };
+            let (name, topic) = (first.topic, self.find_topic(first.topic.into()));
+            let keys = group.zip(topic);
             let before = added.offsets;
             for offset in chunk {
                 let partition = offset.partition;
@@ -164,9 +170,19 @@ impl OffsetStore {
             let records = if is_transactional { chunk.len() } else { added.offsets - before };
             added.log_bytes += records * log_bytes(commit.group_id.as_bytes(), name.as_bytes());
             if added.offsets > before {
-                added.bytes += PAGE_BYTES + name.len();
+                // A full page grows by an eighth, or by all partitions that the request lists for it.
+                let slots =
+                    stored.zip(topic).and_then(|(it, key)| it.pages.page(key, first.partition));
+                let overwritten = chunk.len() - (added.offsets - before);
+                let spare = (slots.map_or(0, Vec::len) + chunk.len()) / 8 + overwritten;
+                added.bytes += PAGE_BYTES + spare * size_of::<Slot>();
+                added.bytes += topic.map_or_else(|| Self::new_topic_bytes(name), |_| 0);
+            }
+            if !expires && chunk.iter().any(|it| it.metadata.is_empty()) {
+                added.bytes += self.offset_metadata.bytes_to_share(first.topic_id);
             }
         }
+        added.bytes += if added.offsets > 0 { PAGE_MAP_BYTES } else { 0 };
         let key_bytes = heap::long_key_bytes(commit.group_id.as_bytes());
         added.bytes += added.offsets * (size_of::<Slot>() + key_bytes);
         (added.bytes, added.log_bytes) = (added.bytes - freed, added.log_bytes - freed);
@@ -336,6 +352,8 @@ mod tests {
     use crate::group::offsets::OffsetsConfig;
     use crate::group::runtime::Limits;
     use crate::topic::TopicId;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
 
     const TOPIC_BYTES: usize = 249;
     const PRODUCER: Producer = Producer { id: 7, epoch: 0 };
@@ -352,6 +370,15 @@ mod tests {
             let (topic_id, partition) = (TopicId::ZERO, *partition);
             OffsetToCommit { topic, topic_id, partition, offset: 1, leader_epoch: None, metadata }
         });
+        commit_offsets(store, (group_id, retention_ms), offsets, producer)
+    }
+
+    fn commit_offsets(
+        store: &mut OffsetStore,
+        (group_id, retention_ms): (&str, Option<i64>),
+        offsets: &[OffsetToCommit<'_>],
+        producer: Option<Producer>,
+    ) -> (Usage, usize) {
         let caller = Caller { version: 4, member_id: "", instance_id: None, epoch: -1 };
         let commit = CommitOffsets { group_id, caller, retention_ms, offsets };
         let (used, time) = (Usage::NONE, Timestamp::default());
@@ -383,10 +410,53 @@ mod tests {
                 let (charge, written) =
                     commit(store, fields, [0, 1, 2, 1_024, 1_025, 2_048], producer);
                 let (charged, used) = (before + charge, store.usage());
-                // Each new page is charged for the name, in case the topic is new.
-                assert_eq!(charged.bytes, used.bytes + new_pages * TOPIC_BYTES);
+                // New offsets are charged for the map of pages, in case the group has none.
+                assert_eq!(charged.bytes, used.bytes + new_pages.min(1) * PAGE_MAP_BYTES);
                 assert_eq!(charged.log_bytes, used.log_bytes);
                 assert!(new_pages == 0 || (written..2 * written).contains(&charge.log_bytes));
+            }
+        }
+    }
+
+    /// Partitions of one topic, with one topic id and one metadata string: few or many, ascending or
+    /// descending, and also across the end of a page.
+    fn partitions() -> impl Strategy<Value = Vec<OffsetToCommit<'static>>> {
+        let topic = prop::sample::select(&["a", "b", "c", "a-much-longer-name"]);
+        let metadata = prop::sample::select(&["", "", "m", "longer metadata"]);
+        let first = prop_oneof![0..4, 200..400, 1_020..1_030];
+        let count = prop_oneof![3 => 1..4, 1 => 200..400];
+        let fields = (topic, (0..3_u128).prop_map(TopicId::from_u128), metadata);
+        (fields, first, count, any::<bool>()).prop_map(|(fields, first, count, is_descending)| {
+            let ((topic, topic_id, metadata), offset, leader_epoch) = (fields, 1, None);
+            let offsets = (0..count).map(|index| {
+                let partition = first + if is_descending { count - 1 - index } else { index };
+                OffsetToCommit { topic, topic_id, partition, offset, leader_epoch, metadata }
+            });
+            offsets.collect()
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn a_commit_is_charged_at_least_what_it_then_uses(
+            commits in vec((0..2_usize, 0..4, vec(partitions(), 1..3)), 1..8),
+        ) {
+            let store = &mut OffsetStore::new(&OffsetsConfig::default());
+            for (group, kind, offsets) in commits {
+                let (group_id, offsets) = (["g", "h"][group], &offsets.concat());
+                let (producer, retention_ms) = ((kind == 0).then_some(PRODUCER), (kind == 1).then_some(5));
+                commit_offsets(store, (group_id, None), &[], None);
+                let caller = Caller { version: 4, member_id: "", instance_id: None, epoch: -1 };
+                let commit = CommitOffsets { group_id, caller, retention_ms, offsets };
+                let (before, fast) = (store.usage(), store.added_usage(&commit, None, kind == 0));
+                let (exact, _) = commit_offsets(store, (group_id, retention_ms), offsets, producer);
+                let used = store.usage();
+                for charged in [before + fast, before + exact] {
+                    prop_assert!(charged.bytes >= used.bytes, "{charged:?} {used:?}");
+                    prop_assert!(charged.log_bytes >= used.log_bytes, "{charged:?} {used:?}");
+                    // At the limit of offsets, a transaction may still commit those that exist.
+                    prop_assert!(kind == 0 || charged.offsets >= used.offsets, "{charged:?} {used:?}");
+                }
             }
         }
     }

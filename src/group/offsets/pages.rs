@@ -83,7 +83,7 @@ pub(super) enum Pages {
 }
 
 /// The memory of [`Pages::Many`] without its pages.
-const PAGE_MAP_BYTES: usize = heap::tree::<(PageKey, Vec<Slot>)>(0);
+pub(super) const PAGE_MAP_BYTES: usize = heap::tree::<(PageKey, Vec<Slot>)>(0);
 
 impl Default for Pages {
     fn default() -> Self {
@@ -101,15 +101,20 @@ impl Pages {
 
     /// O(1) for a group that consumes all partitions of one topic, else O(log partitions).
     pub(super) fn get(&self, topic: TopicKey, partition: i32) -> Option<&Slot> {
-        let key = PageKey::of(topic, partition);
-        let slots = match self {
-            Self::One(current, slots) => (*current == key).then_some(slots)?,
-            Self::Many(pages) => pages.get(&key)?,
-        };
+        let slots = self.page(topic, partition)?;
         slots.get(search_page(slots, partition).ok()?)
     }
 
     /// The page that a partition belongs in, if there is one.
+    pub(super) fn page(&self, topic: TopicKey, partition: i32) -> Option<&Vec<Slot>> {
+        let key = PageKey::of(topic, partition);
+        match self {
+            Self::One(current, slots) => (*current == key).then_some(slots),
+            Self::Many(pages) => pages.get(&key),
+        }
+    }
+
+    /// Like `page`, but mutable.
     #[inline]
     pub(super) fn page_mut(&mut self, topic: TopicKey, partition: i32) -> Option<&mut Vec<Slot>> {
         let key = PageKey::of(topic, partition);
@@ -283,6 +288,12 @@ impl MetadataTable {
 
     pub(super) fn get(&self, key: u32) -> Option<&OffsetMetadata> {
         self.entries.get(key)
+    }
+
+    /// The memory that an offset of this topic without metadata or expiry adds.
+    pub(super) fn bytes_to_share(&self, topic_id: TopicId) -> usize {
+        let shared = self.shared.find(topic_id.seeded_hash(&self.hasher), |it| it.0 == topic_id);
+        if shared.is_some() { 0 } else { size_of::<OffsetMetadata>() }
     }
 
     /// The key of the entry for a value, which the caller has to [retain](Self::retain).

@@ -179,6 +179,11 @@ impl OffsetStore {
         size_of::<Group>() + group_bytes(name.as_bytes())
     }
 
+    /// The memory that a new topic adds to the store.
+    pub(super) const fn new_topic_bytes(name: &str) -> usize {
+        size_of::<Option<Topic>>() + topic_bytes(name.as_bytes())
+    }
+
     /// The spare capacity of the tables and the undo log, in bytes.
     pub(super) fn spare_bytes(&self) -> usize {
         heap::spare(&self.undo_log)
