@@ -115,7 +115,8 @@ impl Cluster {
 
     fn block(&mut self, index: usize, ms: i64) {
         let (now, node) = (self.now, &mut self.nodes[index]);
-        node.blocked_at = node.blocked_at.or(Some(node.clock(now)));
+        let clock = node.clock(now);
+        node.blocked_at.get_or_insert(clock);
         node.paused_until = now + ms;
         self.events.push(now + ms, Event::Unblock { node: index });
         self.trace_event(|_| format!("disk    node {index} is blocked for {ms} ms"));

@@ -12,6 +12,7 @@ use crate::progress::{Progress, RequestCounts};
 use crate::replica_invariants::check_log_matches_disk;
 use crate::rng::Rng;
 use crate::scenario_config::ScenarioConfig;
+use kafka_coordination::kraft::inside::EpochState;
 use kafka_coordination::kraft::log::ControlRecord;
 use std::collections::BTreeSet;
 
@@ -54,7 +55,8 @@ pub(crate) enum FaultKind {
     LongRoundTrips,
     /// The nodes outside the core need a snapshot of over 300 chunks, and 1% of the messages are lost.
     LargeSnapshot,
-    /// Only the core runs, and each flush of its leaders takes four seconds, in the background.
+    /// Only the core runs, and each flush of a leader after its first commit takes four seconds, in
+    /// the background.
     SlowLeader,
 }
 
@@ -214,10 +216,12 @@ impl Cluster {
     }
 
     pub(crate) fn fault_of(&self, index: usize) -> NodeFault {
+        let has_committed_as_leader = || {
+            let state = self.nodes[index].replica.as_ref().map(|it| it.inspect().state());
+            matches!(state, Some(EpochState::Leader(leader)) if leader.high_watermark().is_some())
+        };
         match &self.lasting {
-            Some(lasting)
-                if lasting.kind == FaultKind::SlowLeader && self.leader() == Some(index) =>
-            {
+            Some(lasting) if lasting.kind == FaultKind::SlowLeader && has_committed_as_leader() => {
                 NodeFault::SlowFlush { ms: 4_000, is_blocking: false }
             }
             Some(lasting) if !lasting.core.contains(&index) => lasting.faults[index],

@@ -71,9 +71,9 @@ const DEFAULT_SEEDS: u64 = if cfg!(debug_assertions) { 40 } else { 2_000 };
 /// The number of seeds that reach full coverage; fewer may not.
 const SEEDS_FOR_FULL_COVERAGE: u64 = 2_000;
 
-/// At most this many of 1,000 clusters may need a repair by an operator. About 40 do; the bound is
-/// five standard deviations above that, for a sample of [`SEEDS_FOR_FULL_COVERAGE`] seeds.
-const MAX_STUCK_PER_THOUSAND: u64 = 63;
+/// At most this many of 1,000 clusters may need a repair by an operator. About 5 do; the bound is
+/// over five standard deviations above that, for a sample of [`SEEDS_FOR_FULL_COVERAGE`] seeds.
+const MAX_STUCK_PER_THOUSAND: u64 = 14;
 
 /// Percentiles of the election time and their upper bounds: the milliseconds from the end of the
 /// faults until a cluster that needs no repair has a leader. The measured values are about 1,500

@@ -14,8 +14,8 @@
 //! - That a download ends although its snapshot is deleted. The hosts keep their snapshots and logs
 //!   once the faults last, as the guide demands for the time of a download.
 //! - That elections end for good while messages are lost. Two losses in a row can outlast check-quorum.
-//! - A commit if each voter of a bare majority needs four seconds for a flush, so only the leader does.
-//!   Check-quorum would expire before a follower confirms a record.
+//! - A commit if a follower of a bare majority needs four seconds for a flush, since check-quorum
+//!   expires before it confirms a record. So in the core only an established leader is that slow.
 
 use crate::cluster::Cluster;
 use crate::lasting_faults::{DURATION_MS, FaultKind, LastingFaults, NodeFault};
