@@ -12,10 +12,10 @@ from applications import IDEMPOTENT, NO_ACKS, VARIANTS, Variant
 from consumer_situations import COMPACTED, CONSUMER_SITUATIONS, EPOCH_ZERO
 from kinds import AIOKAFKA, CONFLUENT, FRANZ_GO, JAVA, KAFKA_GO, KAFKA_PYTHON, KAFKAJS, KCAT, SARAMA, WORK, Kind
 from launcher import Launcher
-from outcomes import RECORDING, Outcome
+from outcomes import RECORDING, Flaw, Outcome
 from report import Report
 from situation_brokers import DISKLESS, EXAMPLE, KAFKA
-from situations import BACKLOG, FAULTS, GIVEN_UP, LARGE_LATER, RESTART, UNWRITABLE, Situation
+from situations import BACKLOG, FAULTS, GIVEN_UP, LARGE_FIRST, LARGE_LATER, RESTART, UNWRITABLE, Situation
 
 PREFIX = "situation-"
 SITUATIONS = [*FAULTS, *CONSUMER_SITUATIONS]
@@ -33,6 +33,18 @@ BY_DEFAULT = {
     (GIVEN_UP.name, EXAMPLE): [Variant(CONFLUENT, IDEMPOTENT)],
     (COMPACTED.name, DISKLESS): [Variant(KAFKA_GO)],
     (EPOCH_ZERO.name, DISKLESS): [Variant(JAVA), Variant(FRANZ_GO)],
+}
+
+# The flaws that timing decides in single cells, with the highest counts that pass. README.md explains each.
+EXPLAINED = {
+    # One send can wait for metadata for its whole minute.
+    (UNWRITABLE.name, DISKLESS, Variant(JAVA)): {Flaw.FAILED: 1},
+    (UNWRITABLE.name, EXAMPLE, Variant(JAVA)): {Flaw.FAILED: 1},
+    # The records of the batch that is split.
+    (LARGE_FIRST.name, DISKLESS, Variant(JAVA)): {Flaw.REORDERED: 20},
+    # No broker orders two connections. A batch of kafka-go has up to 100 records.
+    (UNWRITABLE.name, DISKLESS, Variant(KAFKA_GO)): {Flaw.REORDERED: 100},
+    (BACKLOG.name, DISKLESS, Variant(KAFKA_GO)): {Flaw.REORDERED: 100},
 }
 
 
@@ -93,19 +105,22 @@ def _run(
     outcomes.save(RECORDING if record and broker == KAFKA else results_of(situation, broker), cells)
     recorded = outcomes.load(RECORDING)
     for variant, outcome in seen.items():
-        worse = _worse(situation, variant, outcome, recorded)
+        worse = _worse(situation, broker, variant, outcome, recorded)
         kafka = recorded.get(cell_name(situation, variant))
         what = f"{cell_name(situation, variant)} on {broker} ({outcome}) is no worse than with Kafka ({kafka})"
         report.check(what, not worse, "; ".join([", ".join(worse), *outcome.errors]))
 
 
-def _worse(situation: Situation, variant: Variant, outcome: Outcome, recorded: dict[str, Outcome]) -> list[str]:
+def _worse(
+    situation: Situation, broker: str, variant: Variant, outcome: Outcome, recorded: dict[str, Outcome]
+) -> list[str]:
     kafka = recorded.get(cell_name(situation, variant))
     if not kafka:
         return ["nothing is recorded of Kafka"]
-    limits = situation.limits.items()
+    explained = EXPLAINED.get((situation.name, broker, variant), {})
+    limits = (situation.limits | explained).items()
     excess = [f"over {most} {flaw.value}" for flaw, most in limits if outcome.flaws.get(flaw, 0) > most]
-    return outcome.worse_than(kafka, situation.by_chance(variant)) + excess
+    return outcome.worse_than(kafka, [*situation.by_chance(variant), *explained]) + excess
 
 
 def markdown() -> str:
@@ -117,7 +132,7 @@ def markdown() -> str:
         outcome = (recorded if broker == KAFKA else outcomes.load(results_of(situation, broker))).get(name)
         if outcome is None:
             return "**not run**" if variant in situation.variants else ""
-        if worse := _worse(situation, variant, outcome, recorded):
+        if worse := _worse(situation, broker, variant, outcome, recorded):
             notes.append(f"- {TITLES[broker]}, {name}: {', '.join(worse)}.")
         return f"**{outcome}**" if worse else str(outcome)
 
