@@ -345,6 +345,7 @@ PROVOKED_BY_CLIENTS = {
         r'api="BrokerHeartbeat" error=REQUEST_TIMED_OUT',
     ],
     "refusals-diskless": [*FAILED_PUTS, r'a limit of the broker is reached limit="queued_bytes_max"'],
+    "diskless-empty-markers": LATE_LEASE,
     "host-exactly-once-restart-kafka-clients": LOST_CONNECTIONS,
     "test-broker-faults": LOST_CONNECTIONS,
     # The wrong password.
@@ -357,6 +358,7 @@ ON_BOTH_EXAMPLES = {
     "times": LOST_CONNECTIONS,
     "topics": [TOPIC_COMMAND],
     "transactions": [],
+    "recreation": LOST_CONNECTIONS,
     "streams": KILLED_STREAMS,
     "own-tests": [],
 }

@@ -29,6 +29,7 @@ import restart
 import rolling
 import scenarios
 import share
+import stale_offsets
 import standalone
 import stored_groups
 import streams
@@ -41,7 +42,7 @@ from broker import Broker, ExternalBroker
 from client import Failed
 from client_report import ClientReport
 from kafka import KafkaNode
-from kinds import ALL_KINDS, CONFLUENT, FRANZ_GO, JAVA, KCAT, KINDS, OLD_KINDS, WORK, Kind
+from kinds import ALL_KINDS, CONFLUENT, FRANZ_GO, JAVA, KAFKA_GO, KAFKA_PYTHON, KCAT, KINDS, OLD_KINDS, WORK, Kind
 from launcher import Launcher
 from logs import check_logs, forget_logs
 from process import Died, kill_all
@@ -177,6 +178,9 @@ def in_memory(run_scenario, commands, record, program):
     if is_example:
         for example in standalone.EXAMPLES:
             on_standalone(run_scenario, commands, example)
+    if is_example and {JAVA, CONFLUENT, KAFKA_PYTHON, KAFKA_GO} <= commands.keys():
+        diskless_node = partial(standalone.Example, "diskless")
+        run_scenario("diskless-empty-markers", stale_offsets.empty_markers, flags=["--compact"], start=diskless_node)
     if is_example and JAVA in kinds:
         run_scenario("test-broker-faults", in_process.faults, start=in_process.TestBroker)
         login = in_process.USER, in_process.PASSWORD
@@ -197,6 +201,7 @@ def on_standalone(run_scenario: Callable[..., None], kinds: Collection[Kind], ex
     if JAVA in kinds:
         run("topics", standalone.topics)
         run("transactions", operator_tools.transactions)
+        run("recreation", stale_offsets.recreation)
         run("streams", standalone.word_count, by_default=False)
     if FRANZ_GO in kinds:
         run("own-tests", own_tests.franz_go, by_default=False)

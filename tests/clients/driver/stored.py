@@ -26,6 +26,8 @@ class StoredBatch(NamedTuple):
     codec: str
     records: int
     is_marker: bool
+    # Whether compaction has removed all its records.
+    is_empty: bool
 
 
 class Topic(NamedTuple):
@@ -85,8 +87,13 @@ def split(content: bytes) -> Iterator[bytes]:
 
 def batches(address: str, topic: str) -> list[StoredBatch]:
     """The batches in the `log` of partition 0."""
-    headers = (unpack_from(BATCH_HEADER, batch) for batch in split(log(address, topic, 0)))
-    return [StoredBatch(CODECS[flags & 7], last_delta + 1, bool(flags & CONTROL)) for *_, flags, last_delta in headers]
+
+    def summary(batch: bytes) -> StoredBatch:
+        *_, flags, last_delta = unpack_from(BATCH_HEADER, batch)
+        (records,) = unpack_from(">i", batch, RECORD_COUNT_POSITION)
+        return StoredBatch(CODECS[flags & 7], last_delta + 1, bool(flags & CONTROL), records == 0)
+
+    return list(map(summary, split(log(address, topic, 0))))
 
 
 def count(address: str, topic: str) -> int:
