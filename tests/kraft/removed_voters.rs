@@ -58,7 +58,7 @@ struct Cluster {
 impl Cluster {
     /// The voters 1 to `count`, which have caught up with their leader 1.
     fn new(count: i32, configure: fn(&mut ReplicaConfig)) -> Self {
-        let ids = Vec::from_iter(1..=count);
+        let ids: Vec<_> = (1..=count).collect();
         let config_of = |id: i32| {
             let mut config = config();
             config.quorum.local_id = Some(id);
@@ -132,7 +132,7 @@ impl Cluster {
 
     fn run(&mut self, ms: i64) {
         for _ in 0..ms / 10 {
-            for id in Vec::from_iter(self.running.keys().copied()) {
+            for id in self.running.keys().copied().collect::<Vec<_>>() {
                 let host = self.running.get_mut(&id).unwrap();
                 host.advance(10);
                 assert_eq!(host.replica.fatal(), None);
@@ -268,7 +268,7 @@ fn a_removed_follower_with_auto_join_is_elected_and_then_joins_again() {
     cluster.run(20_000);
     cluster.assert_led_by_one_of(&[1, 2, 3, 4]);
     let sizes = cluster.replica(2).control_log().voter_sets().map(|(_, voters)| voters.len());
-    assert!(Vec::from_iter(sizes).ends_with(&[4, 3, 4]));
+    assert!(sizes.collect::<Vec<_>>().ends_with(&[4, 3, 4]));
 }
 
 #[test]
@@ -343,7 +343,7 @@ fn a_removed_replica_needs_a_majority_of_the_latest_voters_without_its_own_vote(
         host.tick();
         let (role, requests) = (host.replica.role(), host.take_requests());
         assert!(requests.iter().all(|(.., request)| matches!(request, Request::Vote(_))));
-        assert_eq!(Vec::from_iter(requests.iter().map(|(_, to, _)| to.id)), [2, 3, 4]);
+        assert_eq!(requests.iter().map(|(_, to, _)| to.id).collect::<Vec<_>>(), [2, 3, 4]);
         host.respond(requests[0].0, vote_response(true, epoch));
         assert_eq!(host.replica.role(), role);
         host.respond(requests[1].0, vote_response(true, epoch));
