@@ -20,15 +20,20 @@ struct Request {
 trait Log {
     /// The id that the topic had when this log was created.
     fn topic_id(&self) -> TopicId;
-    /// With `is_first`, it returns one batch even if that exceeds `max_bytes`.
-    fn read(&self, request: &Request, offset: i64, max_bytes: usize, is_first: bool) -> Read;
+    /// It checks the epochs in `params`. With `is_first`, one batch may exceed their `max_bytes`.
+    fn read(&self, request: &Request, params: FetchParams, is_first: bool) -> Read;
 }
 
 type Read = Result<Fetched, ErrorCode>;
 
 struct Fetched {
     high_watermark: i64,
+    last_stable_offset: i64,
     log_start_offset: i64,
+    /// The producer id and the first offset of each.
+    aborted_transactions: Vec<(i64, i64)>,
+    /// The epoch and its end offset, for a follower that has to truncate its log.
+    diverging_epoch: Option<(i32, i64)>,
     records: Vec<u8>,
 }
 
@@ -70,16 +75,18 @@ fn poll<L: Log>(
             if it.topic_id != TopicId::ZERO && it.topic_id != log.topic_id() {
                 return Err(ErrorCode::InconsistentTopicId);
             }
-            let max_bytes = usize::try_from(it.params.max_bytes).unwrap_or(0);
-            let max_bytes = max_bytes.min(request.max_bytes.saturating_sub(size));
-            log.read(request, it.params.fetch_offset, max_bytes, size == 0)
+            let room = i32::try_from(request.max_bytes.saturating_sub(size)).unwrap_or(i32::MAX);
+            let params = FetchParams { max_bytes: it.params.max_bytes.min(room), ..it.params };
+            log.read(request, params, size == 0)
         });
         reads.push(match &result {
-            Ok(Fetched { high_watermark, log_start_offset, records }) => {
+            Ok(Fetched { high_watermark, log_start_offset, diverging_epoch, records, .. }) => {
                 size += records.len();
                 let read = PartitionRead::new(it.slot, *high_watermark, *log_start_offset);
-                if records.is_empty() && it.params.fetch_offset < *high_watermark {
-                    // A byte limit or slow storage has withheld the records.
+                if diverging_epoch.is_some() {
+                    read.with_diverging_epoch()
+                } else if records.is_empty() && it.params.fetch_offset < *high_watermark {
+                    // A byte limit, an open transaction or slow storage has withheld the records.
                     read.with_revisit()
                 } else {
                     read.with_records(u32::try_from(records.len()).unwrap_or(u32::MAX))
@@ -91,7 +98,9 @@ fn poll<L: Log>(
     }
 
     // A context with an error has no partitions.
-    let may_wait = context.partition_count() > 0 && reads.iter().all(|it| it.error().is_none());
+    let is_plain = |read: &Read| read.as_ref().is_ok_and(|it| it.diverging_epoch.is_none());
+    let may_wait =
+        context.partition_count() > 0 && partitions.iter().all(|(.., it)| is_plain(&it.1));
     if may_wait && size < request.min_bytes.min(request.max_bytes) && now < request.deadline {
         return Progress::Wait(context);
     }

@@ -32,11 +32,13 @@ struct Partition {
     start: i64,
     end: i64,
     storage: Storage,
+    /// The first offset of an open transaction.
+    unstable: Option<i64>,
 }
 
 impl Partition {
     const fn new(generation: u128) -> Self {
-        Self { generation, start: 0, end: 0, storage: Storage::Ready }
+        Self { generation, start: 0, end: 0, storage: Storage::Ready, unstable: None }
     }
 }
 
@@ -49,18 +51,30 @@ impl Log for Partition {
         TopicId::from_u128(self.generation)
     }
 
-    fn read(&self, _: &Request, offset: i64, max_bytes: usize, is_first: bool) -> Read {
+    fn read(&self, request: &Request, params: FetchParams, is_first: bool) -> Read {
+        let (offset, max_bytes) = (params.fetch_offset, params.max_bytes as usize);
+        // Only a fetcher that has diverged sends an epoch.
+        let diverging_epoch = params.last_fetched_epoch.map(|epoch| (epoch, self.start));
         let count = match self.storage {
             Storage::Failing => return Err(ErrorCode::KafkaStorageError),
             _ if offset < self.start || offset > self.end => {
                 return Err(ErrorCode::OffsetOutOfRange);
             }
             Storage::Slow => 0,
+            Storage::Ready if diverging_epoch.is_some() => 0,
             Storage::Ready => (max_bytes / RECORD_BYTES).max(is_first.into()),
         };
-        let records = (offset..self.end).take(count).flat_map(|it| record(self.generation, it));
-        let records = records.collect();
-        Ok(Fetched { high_watermark: self.end, log_start_offset: self.start, records })
+        let last_stable_offset = self.unstable.unwrap_or(self.end);
+        let end = if request.read_committed { last_stable_offset } else { self.end };
+        let records = (offset..end).take(count).flat_map(|it| record(self.generation, it));
+        Ok(Fetched {
+            high_watermark: self.end,
+            last_stable_offset,
+            log_start_offset: self.start,
+            aborted_transactions: Vec::new(),
+            diverging_epoch,
+            records: records.collect(),
+        })
     }
 }
 
@@ -82,6 +96,7 @@ struct Fetcher {
     /// The next offset that it expects from each partition.
     offsets: [i64; PARTITIONS],
     is_paused: [bool; PARTITIONS],
+    has_diverged: [bool; PARTITIONS],
 }
 
 struct Run {
@@ -107,6 +122,7 @@ impl Run {
             generation: 1,
             offsets: [0; PARTITIONS],
             is_paused: [false; PARTITIONS],
+            has_diverged: [false; PARTITIONS],
         };
         let cache = FetchCache::new(CacheConfig::default());
         let broker = Broker { cache, logs: Some([Partition::new(1); PARTITIONS]), waiting: None };
@@ -128,6 +144,8 @@ impl Run {
             (9, _) => self.fetcher.is_paused[index] = below(random, 3) == 0,
             (10, _) => self.restart(),
             (11 | 12, _) if self.broker.waiting.is_none() => self.refresh_metadata(),
+            (14, Some(log)) => log.unstable = log.unstable.xor(Some(log.end)),
+            (15, _) => self.fetcher.has_diverged[index] = self.fetcher.replica_id >= 0,
             (choice, _) => self.fetch(choice == 13),
         }
     }
@@ -209,9 +227,15 @@ impl Run {
         let offset = &mut self.fetcher.offsets[index];
         self.errors.extend(result.as_ref().err());
         match result {
+            Ok(Fetched { diverging_epoch: Some((_, end_offset)), .. }) => {
+                *offset = end_offset;
+                self.fetcher.has_diverged[index] = false;
+            }
             Ok(fetched) => {
+                assert_eq!(fetched.aborted_transactions, []);
                 for found in fetched.records.chunks(RECORD_BYTES) {
                     assert_eq!(found, record(generation, *offset), "not the topic's next record");
+                    assert!(!self.fetcher.read_committed || *offset < fetched.last_stable_offset);
                     *offset += 1;
                 }
             }
@@ -230,7 +254,10 @@ impl Run {
     /// Fetches without a fault, as often as the backlog needs and a new session takes.
     fn drain(&mut self) {
         self.create_topic();
-        self.broker.logs.iter_mut().flatten().for_each(|log| log.storage = Storage::Ready);
+        self.broker.logs.iter_mut().flatten().for_each(|log| {
+            log.storage = Storage::Ready;
+            log.unstable = None;
+        });
         self.fetcher.is_paused = [false; PARTITIONS];
         while self.broker.waiting.is_some() {
             self.fetch(false);
@@ -248,7 +275,8 @@ impl Fetcher {
         let name = if version >= 13 { "" } else { TOPIC };
         let mut builder = self.session.wish();
         for index in (0..PARTITIONS).filter(|it| !self.is_paused[*it]) {
-            let params = FetchParams::new(self.offsets[index], 4 * RECORD_BYTES as i32);
+            let mut params = FetchParams::new(self.offsets[index], 4 * RECORD_BYTES as i32);
+            params.last_fetched_epoch = self.has_diverged[index].then_some(1);
             builder.add(id, TOPIC, &PartitionRequest { partition: index as i32, params });
         }
         let plan = builder.build();
@@ -286,6 +314,7 @@ fn the_guides_host_delivers_each_record_once_and_gets_no_warning() {
         });
         assert_eq!(warnings, [""; 0], "seed {seed}");
         assert_eq!(run.fetcher.offsets, run.broker.logs.unwrap().map(|it| it.end), "seed {seed}");
+        assert_eq!(run.fetcher.has_diverged, [false; PARTITIONS], "seed {seed}");
         assert_eq!(run.fetcher.session.stats().invalid_responses, 0, "seed {seed}");
     }
 }
