@@ -27,6 +27,7 @@ use file::{FileStore, SystemDisk};
 use host::{Host, Inputs};
 use kafka_coordination::SystemClock;
 use kafka_coordination::group::GroupConfig;
+use kafka_coordination::metadata::MetadataImage;
 use kafka_coordination::wire::kafka_protocol::messages::ResponseKind;
 use rand::rngs::StdRng;
 use requests::Request;
@@ -63,8 +64,21 @@ fn start_writer(mut store: impl Store + Send + 'static, events: Sender<Event>) -
 fn run(directory: &Path, port: u16) -> Result<(), Box<dyn Error>> {
     let in_file = |name| move |error| format!("{}: {error}", directory.join(name).display());
     let open = |name| SystemDisk::open(directory, name).map(|disk| FileStore::new(disk, SLACK));
-    let store = open("groups").map_err(in_file("groups"))?;
+    let mut store = open("groups").map_err(in_file("groups"))?;
+    // A load creates a missing file, and all consumers would lose their offsets. That is right only
+    // at the first start, which creates `topics` and then `groups`, before it takes any request.
+    let lost = |name| Err(in_file(name)(io::Error::other("the file is missing")).into());
+    let has_groups = directory.join("groups").try_exists()?;
+    if has_groups && !directory.join("topics").try_exists()? {
+        return lost("topics");
+    }
     let mut topics = open("topics").and_then(Topics::load).map_err(in_file("topics"))?;
+    if !has_groups {
+        if topics.image().offset() > 0 {
+            return lost("groups");
+        }
+        store.load().map_err(in_file("groups"))?;
+    }
 
     // With Kafka's heartbeat interval of five seconds, each step of a rebalance takes that long.
     let config = GroupConfig::default()
@@ -105,7 +119,7 @@ fn run(directory: &Path, port: u16) -> Result<(), Box<dyn Error>> {
 
 fn main() -> ExitCode {
     // The crate reports the mistakes of a host only in this log.
-    tracing_subscriber::fmt().with_writer(io::stderr).init();
+    tracing_subscriber::fmt().with_ansi(false).with_writer(io::stderr).init();
     // If only the writer's thread ended, all groups would wait for its result for ever.
     let print = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {

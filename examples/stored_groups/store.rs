@@ -16,6 +16,7 @@ pub(crate) type Changes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 /// A table of keys that only this process writes.
 pub(crate) trait Store {
     /// Returns all rows. They must be durable, and no earlier write may take effect later.
+    /// A store that was lost is an error: with no rows, all consumers would lose their offsets.
     fn load(&mut self) -> io::Result<Rows>;
 
     /// Stores all changes or none, also in a crash. Returns `Ok` only when they are durable.

@@ -2,6 +2,7 @@
 
 import signal
 import socket
+import subprocess
 from collections import Counter
 from pathlib import Path
 
@@ -41,6 +42,14 @@ class Example:
     def kill_and_start(self) -> None:
         self._process.kill()
         self._start()
+
+    def refuses_start_without(self, name: str) -> bool:
+        self._process.kill()
+        file = Path(self._command[1], name)
+        hidden = file.rename(file.with_suffix(".hidden"))
+        ended = subprocess.run(self._command, capture_output=True, text=True, timeout=30, check=False)
+        hidden.rename(file)
+        return ended.returncode == 1 and f"{name}: the file is missing" in ended.stderr
 
     def disconnects_after(self, frame: bytes) -> bool:
         with socket.create_connection(("127.0.0.1", self.port), timeout=30) as connection:
@@ -142,4 +151,6 @@ def kills(report: Report, example: Example, launcher: Launcher) -> None:
     scenario.downgrade_and_kill(newer[0])
     scenario.check_owners("killed directly after the downgrade")
     scenario.commit()
+    for name in ("groups", "topics"):
+        report.check(f"it refuses to start without its file {name}", example.refuses_start_without(name))
     scenario.kill("at the end")
