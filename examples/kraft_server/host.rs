@@ -147,7 +147,7 @@ pub(crate) fn bootstrap(disk: &mut impl Disk, voters: VoterSet, now: Timestamp) 
         return Err(format!("this node, {node}, is not among the first voters").into());
     }
     if disk.election()?.is_some() {
-        return Err("the node has run before".into());
+        return Err("the node has run before. A new quorum needs newly formatted disks".into());
     }
     let header = SnapshotHeader {
         last_contained_log_timestamp: now,

@@ -43,7 +43,7 @@ A SETTING is records_per_snapshot, snapshot_retention_ms or append_linger_ms.";
 
 fn main() -> ExitCode {
     // The crate names each mistake of its host in this log, with the field `host_must`.
-    tracing_subscriber::fmt().with_writer(io::stderr).init();
+    tracing_subscriber::fmt().with_ansi(false).with_writer(io::stderr).init();
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     let words: Option<Vec<_>> = arguments.iter().map(|argument| argument.to_str()).collect();
     let Err(error) = execute(&words.unwrap_or_default()) else { return ExitCode::SUCCESS };

@@ -24,6 +24,8 @@ use std::{io, thread};
 const MAX_CONNECTIONS: usize = 500;
 /// An inbound connection is closed if a request, or the response to it, takes longer.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// After this time without a leader, a node logs a warning.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 enum Event {
     /// The frame of a request, and where to send that of its response.
@@ -42,6 +44,8 @@ struct Server {
     /// Those that await an [`Output::Outcome`].
     commands: HashMap<RequestId, Sender<Bytes>>,
     idle_connections: HashMap<Address, Connection>,
+    /// When to warn, unless a leader is known by then.
+    leader_deadline: Instant,
 }
 
 /// Returns only if the disk or the replica fails. `clock` is the one that has started the host.
@@ -58,11 +62,13 @@ pub(crate) fn run(host: Host<FileDisk, SeededRandom>, clock: SystemClock) -> Res
         requests: HashMap::new(),
         commands: HashMap::new(),
         idle_connections: HashMap::new(),
+        leader_deadline: Instant::now() + LEADER_TIMEOUT,
     };
     thread::spawn(move || accept(&listener, events));
     loop {
         server.send_outputs()?;
-        if let Ok(event) = inbox.recv_timeout(server.time_to_deadline()) {
+        server.warn_without_leader();
+        if let Ok(event) = inbox.recv_timeout(server.time_to_deadline().min(LEADER_TIMEOUT)) {
             server.handle(event);
             server.host.execute_effects(&server.clock)?;
         }
@@ -77,6 +83,23 @@ impl Server {
     fn time_to_deadline(&self) -> Duration {
         let Some(deadline) = self.host.replica.next_deadline() else { return Duration::MAX };
         Duration::from_millis(deadline.millis_since(self.clock.monotonic()).max(0).unsigned_abs())
+    }
+
+    /// A node that was set up wrongly waits like any other, so only the time shows the mistake.
+    fn warn_without_leader(&mut self) {
+        let replica = &self.host.replica;
+        if replica.leader_id().is_none() {
+            if Instant::now() < self.leader_deadline {
+                return;
+            }
+            tracing::warn!(
+                voters = replica.control_log().voters().len(),
+                is_voter = !replica.is_observer(),
+                "this node knows no leader: check that a majority of the voters runs, that the first \
+                 voters had `bootstrap` with what `format` printed, and that all have one cluster id"
+            );
+        }
+        self.leader_deadline = Instant::now() + LEADER_TIMEOUT;
     }
 
     fn handle(&mut self, event: Event) {

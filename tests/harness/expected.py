@@ -284,7 +284,8 @@ CONTROLLERS = [
     r"\S+\.UnsupportedVersionException: There is no finalized MetadataVersion",
     # The example controller has no metadata image, so as a leader it does not serve registrations.
     r"UnsupportedVersionException: The node does not support CONTROLLER_REGISTRATION",
-    # The scenario `server` sends invalid frames.
+    # The scenario `server` lets a node run alone, and sends it invalid frames.
+    r"kraft_server::server: this node knows no leader",
     r"kraft_server::server: (invalid request|connection closed error=a frame of 2147483647 bytes)",
 ]
 

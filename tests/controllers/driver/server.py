@@ -120,6 +120,8 @@ def server(report: Report, program: Path, directory: Path) -> None:
         servers.run("bootstrap", servers.data(id), voters)
     servers.start(1)
     send_frames(report, servers.nodes[1])
+    log = servers.data(1).with_suffix(".log")
+    wait("the node warns that it is alone", lambda: "this node knows no leader" in log.read_text())
     servers.start(2)
     servers.start(3)
     with servers.writing(report):
