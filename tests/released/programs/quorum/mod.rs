@@ -55,7 +55,7 @@ fn a_decoded_vote_is_passed_to_the_replica() {
     let (_, bytes) = encode_request(&request, &sender, &PeerVersions::of(&versions), 7).unwrap();
     let received = Received::decode(bytes).unwrap();
     let asked = received.asked(&listener).unwrap();
-    assert!(asked.pass_to(&mut replica, RequestId::new(1), |_| None, &mut random, now));
+    assert!(asked.pass_to(&mut replica, RequestId(1), |_| None, &mut random, now));
 
     let reply = std::iter::from_fn(|| replica.poll_effect()).find_map(|effect| match effect {
         ReplicaEffect::Reply { reply, .. } => Some(reply),
