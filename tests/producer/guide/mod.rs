@@ -7,11 +7,11 @@ use crate::events::host_mistakes;
 use crate::host::{LIBRARIES, TODAY, YEARS_AGO};
 use crate::idempotent_producer::{Attempt, IdempotentProducer};
 use crate::seed::seeds;
+use core::mem;
 use core::num::NonZeroU32;
 use kafka_coordination::producer::{BatchHeader, encode_records};
 use kafka_coordination::{Random, SeededRandom};
 use std::collections::VecDeque;
-use std::mem;
 
 const BROKER: i32 = 1;
 const STEPS: usize = 300;
