@@ -156,7 +156,7 @@ impl Run {
     }
 
     fn create_topic(&mut self) {
-        self.broker.logs.get_or_insert([Partition::new(self.generation); PARTITIONS]);
+        self.broker.logs.get_or_insert_with(|| [Partition::new(self.generation); PARTITIONS]);
     }
 
     fn refresh_metadata(&mut self) {
