@@ -321,9 +321,7 @@ impl ControlLog {
         {
             return false;
         }
-        let committed = self.voters.value_at_or_before(committed_offset.saturating_sub(1));
-        let later = self.voter_sets().filter(|(offset, _)| *offset >= committed_offset);
-        later.map(|(_, voters)| voters).chain(committed).any(|voters| voters.is_voter(replica))
+        self.voters.since(committed_offset).any(|voters| voters.is_voter(replica))
     }
 
     /// Whether unread records were deleted from the log, and must be loaded from the snapshot.

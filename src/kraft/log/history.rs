@@ -189,4 +189,11 @@ impl VoterHistory {
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (i64, &VoterSet)> {
         self.history.iter()
     }
+
+    /// The last set below `offset`, and all later ones. It visits no earlier set.
+    pub(super) fn since(&self, offset: i64) -> impl Iterator<Item = &VoterSet> {
+        let newest_first = self.history.entries.iter().rev();
+        let later = newest_first.take_while(move |(at, _)| *at >= offset).map(|(_, set)| set);
+        later.chain(self.value_at_or_before(offset.saturating_sub(1)))
+    }
 }
