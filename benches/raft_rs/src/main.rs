@@ -3,6 +3,7 @@
 
 mod kraft;
 mod raft_rs;
+mod store;
 
 use bytes::Bytes;
 use kraft::KRaft;

@@ -1,9 +1,9 @@
-//! A quorum of raft-rs, with its own store in memory, and with batched appends.
+//! A quorum of raft-rs, with batched appends.
 
+use crate::store::Store;
 use crate::{Counts, Quorum, RECORD, VOTERS};
 use protobuf::Message as _;
 use raft::prelude::{ConfChange, ConfChangeType, Entry, EntryType, Message};
-use raft::storage::MemStorage;
 use raft::{Config, RawNode, Storage};
 use std::collections::VecDeque;
 
@@ -19,7 +19,7 @@ enum Event {
 }
 
 pub struct RaftRs {
-    nodes: Vec<RawNode<MemStorage>>,
+    nodes: Vec<RawNode<Store>>,
     /// Each event, with the index of its node.
     events: VecDeque<(usize, Event)>,
     has_slow_flush: bool,
@@ -30,7 +30,7 @@ fn node_id(index: usize) -> u64 {
     index as u64 + 1
 }
 
-fn start_node(index: usize, nodes: usize) -> RawNode<MemStorage> {
+fn start_node(index: usize, nodes: usize) -> RawNode<Store> {
     let config = Config {
         id: node_id(index),
         heartbeat_tick: 1,
@@ -43,7 +43,9 @@ fn start_node(index: usize, nodes: usize) -> RawNode<MemStorage> {
     };
     let members = ((0..VOTERS).map(node_id), (VOTERS..nodes).map(node_id));
     let logger = slog::Logger::root(slog::Discard, slog::o!());
-    RawNode::new(&config, MemStorage::new_with_conf_state(members), &logger).unwrap()
+    let mut store = Store::default();
+    store.state.conf_state = members.into();
+    RawNode::new(&config, store, &logger).unwrap()
 }
 
 impl RaftRs {
@@ -53,12 +55,11 @@ impl RaftRs {
             assert!(ready.snapshot().is_empty(), "a snapshot in a quorum without faults");
             self.send(ready.take_messages());
             self.apply(index, ready.take_committed_entries());
-            let mut store = self.nodes[index].store().wl();
-            store.append(ready.entries()).unwrap();
+            let store = self.nodes[index].mut_store();
+            store.append(ready.take_entries());
             if let Some(state) = ready.hs() {
-                store.set_hardstate(state.clone());
+                store.state.hard_state = state.clone();
             }
-            drop(store);
             let messages = ready.take_persisted_messages();
             let is_flush =
                 |event: &(usize, Event)| matches!(event, (at, Event::Flushed(..)) if *at == index);
@@ -90,13 +91,13 @@ impl RaftRs {
             if entry.entry_type == EntryType::EntryConfChange {
                 let change = ConfChange::parse_from_bytes(&entry.data).unwrap();
                 let state = node.apply_conf_change(&change).unwrap();
-                node.store().wl().set_conf_state(state);
+                node.mut_store().state.conf_state = state;
             } else {
                 self.counts.applied_bytes[index] += entry.data.len();
             }
         }
         if applied >= node.store().first_index().unwrap() + ENTRIES_PER_COMPACTION {
-            node.store().wl().compact(applied - RETAINED_ENTRIES).unwrap();
+            node.mut_store().compact(applied - RETAINED_ENTRIES);
         }
     }
 }
