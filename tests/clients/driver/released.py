@@ -3,6 +3,10 @@
 librdkafka wrote it with a `Pipeline`. Each input has 120 records, of which 90 are copied and committed, each after an
 aborted copy. The copy of the last 30 is aborted for one input, and open for the other. The group `plain` has consumed
 90 records of that one. Both internal logs are compacted. They and one output end with a torn write.
+
+No check depends on the date. The topics have no retention, and the age of a producer counts from the import. The open
+transaction is aborted by its timeout or by the next producer. Offsets and transactional ids do expire by their stored
+times, but no earlier than ten minutes after a start, when the scenario has long written them again.
 """
 
 import shutil
@@ -32,8 +36,7 @@ def start(log: Path) -> Host:
 def serves_all(report: Report, host: Host, launcher: Launcher, kind: Kind) -> None:
     check_logs(report, host, "after the import")
     last = released_batches(OPEN, 0)[-1]
-    # A producer sends each batch with the base offset 0.
-    retry = stored.produce(host.direct, OPEN, bytes(8) + last[8:])
+    retry = stored.produce(host.direct, OPEN, stored.as_retry(last))
     report.check("a retry of the last batch gets its offset", retry == (0, *unpack_from(">q", last)), retry)
 
     client, firsts = launcher(kind), Batch("firsts", 1, 0, 2, "first")

@@ -5,7 +5,7 @@ import time
 from base64 import urlsafe_b64encode
 from collections.abc import Iterator, Sequence
 from functools import cache
-from struct import calcsize, pack, unpack_from
+from struct import calcsize, pack, pack_into, unpack_from
 from typing import NamedTuple
 
 from client import Failed
@@ -19,7 +19,7 @@ CODECS = "none", "gzip", "snappy", "lz4", "zstd"
 # Base offset, length, leader epoch, magic, CRC, attributes, last offset delta.
 BATCH_HEADER = ">qiibIhi"
 CONTROL = 0x20
-RECORD_COUNT_POSITION = 57
+CRC_POSITION, ATTRIBUTES_POSITION, TIMESTAMPS_POSITION, RECORD_COUNT_POSITION = 17, 21, 27, 57
 
 
 class StoredBatch(NamedTuple):
@@ -158,6 +158,18 @@ def init_producer(address: str, transactional_id: str) -> None:
 def produce(address: str, topic: str, batch: bytes) -> tuple[int, int]:
     """Writes a batch to partition 0. Returns the error code and the base offset."""
     return unpack_from(">hq", _exchange(address, _produce_request(topic, batch, acks=-1)), 12 + len(_string(topic)))
+
+
+def as_retry(stored: bytes) -> bytes:
+    """A stored batch as its producer would send it now: with the base offset 0, and the current time.
+
+    A broker knows a retry by its sequences. It would refuse the stored timestamps if its clock were before them.
+    """
+    batch, now = bytearray(bytes(8) + stored[8:]), int(time.time() * 1000)
+    first, largest = unpack_from(">qq", batch, TIMESTAMPS_POSITION)
+    pack_into(">qq", batch, TIMESTAMPS_POSITION, now - (largest - first), now)
+    pack_into(">I", batch, CRC_POSITION, _crc32c(batch[ATTRIBUTES_POSITION:]))
+    return bytes(batch)
 
 
 def probe(address: str, topic: str, size: int = 1) -> int:
