@@ -63,7 +63,7 @@ public final class Comparison {
             "StoredLogs.clean", "log", "log/clean/#", 1, 100),
         new Operation("hash of a topic of # partitions",
             "Hashes.topic", "group", "topic/cold rack cache/3 brokers/#", 100),
-        new Operation("hash of a group of # topics",
+        new Operation("hash of a group of # unchanged topics",
             "Hashes.group", "group", "group/hash/#", 1_000),
         new Operation("heartbeat of a consumer, # groups",
             "ConsumerGroups.heartbeat", "group", "consumer/heartbeat/#", 1_000),
