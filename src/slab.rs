@@ -14,6 +14,15 @@ use hashbrown::HashTable;
 /// A full slab doubles its capacity below this length, and grows by an eighth from this length on.
 const DOUBLING_LIMIT: usize = 1024;
 
+/// Passes on the result of a lookup that only a bug of the crate can fail. A debug build asserts that
+/// the entry was found.
+#[inline]
+#[track_caller]
+pub(crate) fn existing<T>(found: Option<T>) -> Option<T> {
+    debug_assert!(found.is_some(), "an entry that must exist is missing");
+    found
+}
+
 /// Entries with stable keys. A key is reused after its entry is removed.
 #[derive(Clone, Debug)]
 pub(crate) struct Slab<T> {

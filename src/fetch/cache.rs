@@ -179,7 +179,7 @@ impl FetchCache {
             };
             has_grown = has_added;
         }
-        let Some(session) = self.sessions.get_mut(key) else {
+        let Some(session) = self.sessions.existing_mut(key) else {
             return rejected(request, ErrorCode::FetchSessionIdNotFound);
         };
         if session.has_unresolved_topics {
@@ -209,13 +209,13 @@ impl FetchCache {
         self.mistakes.on_partitions_listed(request.metadata.session_id);
         let mut delta = core::mem::take(&mut self.delta);
         delta.clear();
-        if let Some(session) = self.sessions.get_mut(key) {
+        if let Some(session) = self.sessions.existing_mut(key) {
             session.update(request, names, &mut delta);
         }
         self.apply_delta(key, &delta);
         let has_added = !delta.added_slots.is_empty();
         self.delta = delta;
-        let session = self.sessions.get_mut(key).filter(|session| session.table.len() > 0)?;
+        let session = self.sessions.existing_mut(key).filter(|session| session.table.len() > 0)?;
         self.stats.partitions -= u64::from(session.cached_size);
         session.cached_size = as_u32(session.table.len());
         self.stats.partitions += u64::from(session.cached_size);

@@ -12,6 +12,7 @@ use super::request::{FetcherKind, Profile};
 use super::session::Session;
 use super::table::{TableDelta, as_u32};
 use super::topics::{TopicKey, UNWATCHED};
+use crate::slab::existing;
 use crate::time::Monotonic;
 use crate::topic::TopicId;
 
@@ -89,7 +90,7 @@ impl FetchCache {
     ) {
         let Self { watch_index, sessions, .. } = self;
         for watcher in watch_index.watchers(topic_id, topic, partition) {
-            let session = sessions.get_mut(watcher.session);
+            let session = sessions.existing_mut(watcher.session);
             if let Some(marked) = session.and_then(|it| it.mark(watcher.topic, partition, change)) {
                 on_marked(marked);
             }
@@ -146,11 +147,12 @@ impl FetchCache {
         }
         for &topic in &delta.emptied_topics {
             self.unwatch(session_key, topic);
-            if let Some(session) = self.sessions.get_mut(session_key) {
+            if let Some(session) = self.sessions.existing_mut(session_key) {
                 session.table.topics.release(topic);
             }
         }
-        if self.sessions.get(session_key).is_some_and(|session| session.table.is_sparse()) {
+        if existing(self.sessions.get(session_key)).is_some_and(|session| session.table.is_sparse())
+        {
             self.compact(session_key);
         }
     }
@@ -158,7 +160,7 @@ impl FetchCache {
     /// Frees the memory that a session still holds for forgotten partitions.
     fn compact(&mut self, session_key: u32) {
         self.unwatch_all_partitions(session_key);
-        let Some(session) = self.sessions.get_mut(session_key) else { return };
+        let Some(session) = self.sessions.existing_mut(session_key) else { return };
         *session.table = session.table.compacted();
         if let Some(dirty_list) = &mut session.dirty_list {
             dirty_list.rebuild(&session.table);
@@ -168,16 +170,16 @@ impl FetchCache {
 
     pub(super) fn watch_all_partitions(&mut self, session_key: u32) {
         if self.tracks_changes() {
-            let slots =
-                self.sessions.get(session_key).map_or(0, |it| as_u32(it.table.entries.len()));
+            let slots = existing(self.sessions.get(session_key))
+                .map_or(0, |it| as_u32(it.table.entries.len()));
             (0..slots).for_each(|slot| self.watch(session_key, Slot(slot)));
         }
     }
 
     pub(super) fn unwatch_all_partitions(&mut self, session_key: u32) {
         if self.tracks_changes() {
-            let topics =
-                self.sessions.get(session_key).map_or(&[][..], |it| it.table.topics.as_slice());
+            let topics = existing(self.sessions.get(session_key))
+                .map_or(&[][..], |it| it.table.topics.as_slice());
             (0..as_u32(topics.len())).for_each(|topic| self.unwatch(session_key, topic));
         }
     }
@@ -185,10 +187,10 @@ impl FetchCache {
     /// Adds a partition of the session to the index, so that marking the partition finds the
     /// session.
     fn watch(&mut self, session_key: u32, slot: Slot) {
-        let Some(session) = self.sessions.get_mut(session_key) else { return };
+        let Some(session) = self.sessions.existing_mut(session_key) else { return };
         let Some(entry) = session.table.entry(slot) else { return };
         let (topic_index, partition) = (entry.topic(), entry.partition);
-        let Some(topic) = session.table.topics.get_mut(topic_index) else { return };
+        let Some(topic) = session.table.topics.existing_mut(topic_index) else { return };
         if topic.watcher_key == UNWATCHED {
             let key = topic.watch_key(session.uses_topic_ids);
             topic.watcher_key = self.watch_index.insert(key, session_key, topic_index, partition);
@@ -198,8 +200,8 @@ impl FetchCache {
     }
 
     fn unwatch(&mut self, session_key: u32, topic: u32) {
-        let Some(session) = self.sessions.get_mut(session_key) else { return };
-        let Some(topic) = session.table.topics.get_mut(topic) else { return };
+        let Some(session) = self.sessions.existing_mut(session_key) else { return };
+        let Some(topic) = session.table.topics.existing_mut(topic) else { return };
         if topic.watcher_key != UNWATCHED {
             self.watch_index.remove(topic.watcher_key, &topic.watch_key(session.uses_topic_ids));
             topic.watcher_key = UNWATCHED;

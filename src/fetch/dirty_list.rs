@@ -11,6 +11,7 @@ use super::read::{PartitionRead, Slot};
 use super::response::retention;
 use super::state::SessionState;
 use super::table::{Entry, PartitionTable, as_u32};
+use crate::slab::existing;
 use crate::time::Monotonic;
 
 /// The change tracking state of a partition, or of a whole session.
@@ -160,7 +161,7 @@ impl DirtyList {
     fn visit_all<'a>(&mut self, table: &'a mut PartitionTable) -> Visit<'a> {
         self.session_state = TrackingState::Dirty;
         for &slot in &self.slots {
-            if let Some(entry) = table.entries.get_mut(slot as usize)
+            if let Some(entry) = existing(table.entries.get_mut(slot as usize))
                 && entry.state() == TrackingState::NewlyDirty
             {
                 entry.set_state(TrackingState::Dirty);
@@ -173,7 +174,7 @@ impl DirtyList {
     fn visit_dirty<'a>(&'a mut self, table: &'a mut PartitionTable) -> Visit<'a> {
         let (mut is_sorted, mut last_distance) = (true, 0);
         self.slots.retain(|&slot| {
-            let Some(entry) = table.entries.get_mut(slot as usize) else { return false };
+            let Some(entry) = existing(table.entries.get_mut(slot as usize)) else { return false };
             let is_dirty = entry.is_live() && entry.state().is_dirty();
             entry.set_state(if is_dirty { TrackingState::Dirty } else { TrackingState::Clean });
             if is_dirty {

@@ -10,6 +10,7 @@ use super::request::FetcherKind;
 use super::session::Session;
 use super::shards::{RemovalReason, Shard};
 use super::table::as_u32;
+use crate::slab::existing;
 use crate::time::Monotonic;
 
 impl FetchCache {
@@ -38,7 +39,7 @@ impl FetchCache {
             let is_privileged = new_session.fetcher == FetcherKind::Follower;
             let size = as_u32(new_session.table.len());
             let (key, reason) = self.select_victim(index, is_privileged, size, now)?;
-            let &Session { id: session_id, principal, .. } = self.sessions.get(key)?;
+            let &Session { id: session_id, principal, .. } = existing(self.sessions.get(key))?;
             *evicted = Some(Evicted { session_id, principal, reason });
             self.remove(key, RemovalReason::Evicted(reason));
         }
@@ -69,22 +70,22 @@ impl FetchCache {
             self.shards.has_eviction_order = true;
         }
         while let Some((stored_last_used, id)) = eviction_order.stale_candidate(now) {
-            let key = self.sessions.find(id)?;
-            let session = self.sessions.get_mut(key)?;
+            let key = existing(self.sessions.find(id))?;
+            let session = self.sessions.existing_mut(key)?;
             if session.last_used == stored_last_used {
                 return Some((key, EvictionReason::Stale));
             }
             eviction_order.update_last_used(id, &mut session.eviction_key, session.last_used);
         }
         let (id, reason) = eviction_order.victim_by_priority(is_privileged, size)?;
-        Some((self.sessions.find(id)?, reason))
+        Some((existing(self.sessions.find(id))?, reason))
     }
 
     /// Records the use of a session in the eviction order of its shard.
     #[inline(never)]
     pub(super) fn touch_session(&mut self, key: u32) {
-        if let Some(session) = self.sessions.get_mut(key)
-            && let Some(shard) = self.shards.get_mut(session.id)
+        if let Some(session) = self.sessions.existing_mut(key)
+            && let Some(shard) = existing(self.shards.get_mut(session.id))
         {
             let priority = session.priority();
             shard.eviction_order.touch(session.id, &mut session.eviction_key, priority);

@@ -12,7 +12,7 @@ use super::state::SessionState;
 use super::table::{PartitionTable, TableDelta, as_u32};
 use super::watch_index::WatchIndex;
 use crate::metadata::TopicNames;
-use crate::slab::Slab;
+use crate::slab::{Slab, existing};
 use crate::time::Monotonic;
 
 /// A session: its cached partitions, and the properties that decide its eviction. Kafka:
@@ -245,6 +245,12 @@ impl Sessions {
         self.slab.get_mut(key)
     }
 
+    /// Like `get_mut`, for a key that must be in use. A debug build asserts that it is.
+    #[inline]
+    pub(super) fn existing_mut(&mut self, key: u32) -> Option<&mut Session> {
+        self.slab.existing_mut(key)
+    }
+
     /// Returns the session of this request, if the request still waits for its response.
     #[inline]
     pub(super) fn get_if_pending(&self, pending: &PendingFetch) -> Option<&Session> {
@@ -272,7 +278,7 @@ impl Sessions {
         let id = session.id;
         let key = self.slab.insert(session);
         self.ids.insert(id, key);
-        if let Some(session) = self.slab.get_mut(key) {
+        if let Some(session) = self.slab.existing_mut(key) {
             (session.key, session.generation) = (key, self.next_generation);
         }
         self.next_generation = self.next_generation.wrapping_add(1);
@@ -280,7 +286,7 @@ impl Sessions {
     }
 
     pub(super) fn remove(&mut self, key: u32) -> Option<Session> {
-        let session = self.slab.remove(key)?;
+        let session = existing(self.slab.remove(key))?;
         self.ids.remove(session.id);
         // Keys must stay, so only an empty table can shrink.
         if self.ids.len == 0 && self.slab.slot_count() > RETAINED_SESSIONS {
@@ -367,7 +373,8 @@ impl SessionIds {
 
     /// Removes an id, which must be present.
     pub(super) fn remove(&mut self, id: i32) {
-        let Some((mut free_index, _)) = self.find_bucket(id) else { return };
+        let Some((mut free_index, (found_id, _))) = existing(self.find_bucket(id)) else { return };
+        debug_assert_eq!(found_id, id, "a session is missing from the table of ids");
         self.len -= 1;
         let mask = self.buckets.len().wrapping_sub(1);
         let mut index = free_index;

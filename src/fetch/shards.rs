@@ -19,6 +19,7 @@ use crate::error_code::ErrorCode;
 use crate::events::debug;
 use crate::heap;
 use crate::random::Random;
+use crate::slab::existing;
 use crate::time::Monotonic;
 
 /// Distributes sessions over shards, and finds the shard of a session by its id (KAFKA-9401).
@@ -242,7 +243,7 @@ impl FetchCache {
         if self.config.limits.principal_sessions != u32::MAX {
             *self.principal_session_counts.entry(session.principal).or_insert(0) += 1;
         }
-        if let Some(shard) = self.shards.get_mut(session.id) {
+        if let Some(shard) = existing(self.shards.get_mut(session.id)) {
             shard.session_count += 1;
             let priority = session.priority();
             shard.eviction_order.insert(session.id, &mut session.eviction_key, priority);
@@ -268,7 +269,7 @@ impl FetchCache {
     ) -> Option<Box<PartitionTable>> {
         let session = self.take_session(key, reason)?;
         let Some(pending) = session.pending_fetch() else { return Some(session.table) };
-        if let Some(shard) = self.shards.get_mut(pending.session_id) {
+        if let Some(shard) = existing(self.shards.get_mut(pending.session_id)) {
             shard.detached.push(pending, session.table);
         }
         None
@@ -292,7 +293,7 @@ impl FetchCache {
             RemovalReason::Evicted(EvictionReason::Smaller) => self.stats.evicted_smaller += 1,
         }
         let half_capacity = self.config.shard_capacity() / 2;
-        if let Some(shard) = self.shards.get_mut(session.id) {
+        if let Some(shard) = existing(self.shards.get_mut(session.id)) {
             shard.session_count -= 1;
             shard.eviction_order.remove(session.id, session.eviction_key);
             if shard.session_count < half_capacity {

@@ -18,6 +18,7 @@ use super::response::Reported;
 use super::state::CachedPartition;
 use super::topics::{StridedRun, Topic, TopicKey, TopicTable};
 use crate::metadata::TopicNames;
+use crate::slab::existing;
 
 /// The absence of a slot, a topic index or a position in the fetch order.
 pub(super) const NIL: u32 = u32::MAX;
@@ -263,7 +264,7 @@ impl PartitionTable {
             entry
         }));
         self.partition_count += as_u32(run.len());
-        if let Some(topic) = self.topics.get_mut(topic) {
+        if let Some(topic) = self.topics.existing_mut(topic) {
             topic.partitions += as_u32(run.len());
             topic.run = StridedRun::new(first, run);
         }
@@ -277,7 +278,7 @@ impl PartitionTable {
         let slot = self.insert(Entry::new(topic, requested, self.order.next_position()));
         self.order.push(Slot(slot));
         self.partition_count += 1;
-        if let Some(topic) = self.topics.get_mut(topic) {
+        if let Some(topic) = self.topics.existing_mut(topic) {
             topic.partitions += 1;
         }
         let hash = slot_hash(&self.hasher, topic_hash, requested.partition);
@@ -292,7 +293,7 @@ impl PartitionTable {
             return as_u32(self.entries.len() - 1);
         }
         let slot = self.free_list_head;
-        if let Some(free) = self.entries.get_mut(slot as usize) {
+        if let Some(free) = existing(self.entries.get_mut(slot as usize)) {
             self.free_list_head = free.position;
             // The slot may still be in the dirty list, so its tracking state is kept.
             new_entry.set_state(free.state());
@@ -322,13 +323,13 @@ impl PartitionTable {
             }
         }
         let entry = self.entries.get_mut(slot.as_usize()).filter(|entry| entry.is_live());
-        let Some(entry) = entry else { return };
+        let Some(entry) = existing(entry) else { return };
         let (topic, position) = (entry.topic(), entry.position);
         entry.topic |= FREE_ENTRY_TOPIC;
         entry.position = core::mem::replace(&mut self.free_list_head, slot.0);
         self.partition_count -= 1;
         self.order.remove(position);
-        if let Some(topic_entry) = self.topics.get_mut(topic) {
+        if let Some(topic_entry) = self.topics.existing_mut(topic) {
             topic_entry.partitions -= 1;
             if topic_entry.partitions == 0 {
                 delta.emptied_topics.push(topic);
@@ -354,7 +355,7 @@ impl PartitionTable {
     pub(super) fn remove_holes(&mut self) {
         let entries = &mut self.entries;
         self.order.remove_holes(self.partition_count as usize, |slot, position| {
-            if let Some(entry) = entries.get_mut(slot.as_usize()) {
+            if let Some(entry) = existing(entries.get_mut(slot.as_usize())) {
                 entry.position = position;
             }
         });
@@ -396,8 +397,8 @@ impl PartitionTable {
     /// The partitions in fetch order, as exported.
     pub(super) fn export(&self) -> impl Iterator<Item = CachedPartition> {
         self.order.iter().filter_map(|slot| {
-            let entry = self.entry(slot)?;
-            let topic = self.topics.get(entry.topic())?;
+            let entry = existing(self.entry(slot))?;
+            let topic = existing(self.topics.get(entry.topic()))?;
             Some(CachedPartition {
                 topic_id: topic.id,
                 topic: topic.name.clone(),
@@ -419,7 +420,7 @@ impl PartitionTable {
         let topic = self.topics.intern_named(exported.topic_id, exported.topic.clone(), hash);
         let requested = PartitionRequest { partition: exported.partition, params: exported.params };
         let slot = self.append(topic, hash, &requested);
-        if let Some(entry) = self.entry_mut(Slot(slot)) {
+        if let Some(entry) = existing(self.entry_mut(Slot(slot))) {
             entry.reported = exported.reported;
             if exported.is_changed {
                 entry.set_state(TrackingState::Dirty);
@@ -434,7 +435,7 @@ impl PartitionTable {
 
     /// The slot of a partition of this topic, whatever name the partition's topic was resolved to.
     pub(super) fn find_in_topic(&self, topic: u32, partition: i32) -> Option<Slot> {
-        let Topic { run, hash, .. } = self.topics.get(topic)?;
+        let Topic { run, hash, .. } = existing(self.topics.get(topic))?;
         let in_run = run.slot_of(partition).filter(|&slot| self.slot_holds(slot, topic, partition));
         if in_run.is_some() || self.index.is_empty() {
             return in_run;

@@ -11,6 +11,7 @@ use super::request::PartitionRequest;
 use super::table::{NIL, as_u32};
 use super::watch_index::WatchKey;
 use crate::metadata::TopicNames;
+use crate::slab::existing;
 use crate::topic::{TopicId, TopicName};
 
 /// The `Topic::watcher_key` of a topic that is not in the change tracking index, `WatchIndex`.
@@ -174,8 +175,8 @@ impl TopicTable {
         self.topics.get(index as usize)
     }
 
-    pub(super) fn get_mut(&mut self, index: u32) -> Option<&mut Topic> {
-        self.topics.get_mut(index as usize)
+    pub(super) fn existing_mut(&mut self, index: u32) -> Option<&mut Topic> {
+        existing(self.topics.get_mut(index as usize))
     }
 
     /// The number of topics, and the capacity.
@@ -223,7 +224,7 @@ impl TopicTable {
                 let run =
                     self.get(any_topic).map_or_else(StridedRun::default, |any_topic| any_topic.run);
                 let index = self.intern_named(id, name_of(id, names), hash);
-                if let Some(topic) = self.get_mut(index) {
+                if let Some(topic) = self.existing_mut(index) {
                     topic.run = run;
                 }
                 index
@@ -288,7 +289,7 @@ impl TopicTable {
 
     /// Frees the index of a topic that has no partitions.
     pub(super) fn release(&mut self, index: u32) {
-        let Some(topic) = self.topics.get_mut(index as usize) else { return };
+        let Some(topic) = existing(self.topics.get_mut(index as usize)) else { return };
         let name = topic.name.take();
         self.free_indexes.push(index);
         if let Ok(found) = self.index.find_entry(spread_hash(topic.hash), |&it| it == index) {
@@ -313,7 +314,7 @@ impl TopicTable {
     pub(super) fn resolve(&mut self, names: &impl TopicNames) {
         let topics = &mut self.topics;
         self.unresolved.retain(|&index| {
-            let Some(topic) = topics.get_mut(index as usize) else { return false };
+            let Some(topic) = existing(topics.get_mut(index as usize)) else { return false };
             if topic.partitions > 0 && topic.name.is_none() {
                 topic.name = name_of(topic.id, names);
             }

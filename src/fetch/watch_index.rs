@@ -9,7 +9,7 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
 use super::table::NIL;
-use crate::slab::Slab;
+use crate::slab::{Slab, existing};
 use crate::topic::{TopicId, TopicName};
 
 /// An index from topics to the sessions that contain them. `FetchCache::mark` looks up the affected
@@ -112,20 +112,22 @@ impl WatchIndex {
 
     /// Adds a partition to a watcher's Bloom filter.
     pub(super) fn add_partition(&mut self, watcher_key: u32, partition: i32) {
-        if let Some(watcher) = self.watchers.get_mut(watcher_key) {
+        if let Some(watcher) = self.watchers.existing_mut(watcher_key) {
             watcher.partitions |= filter_bit(partition);
         }
     }
 
     /// Removes a watcher. `key` is the topic key with which it was inserted.
     pub(super) fn remove(&mut self, watcher_key: u32, key: &WatchKey) {
-        let Some(Watcher { next, previous, .. }) = self.watchers.remove(watcher_key) else {
+        let Some(Watcher { next, previous, .. }) = existing(self.watchers.remove(watcher_key))
+        else {
             return;
         };
         self.link(previous, next);
         if previous == NIL
-            && let Ok(mut topic) =
-                self.topics.find_entry(key.hash(&self.hasher), |topic| topic.key == *key)
+            && let Some(mut topic) = existing(
+                self.topics.find_entry(key.hash(&self.hasher), |topic| topic.key == *key).ok(),
+            )
         {
             topic.get_mut().first = next;
             if next == NIL {
@@ -167,7 +169,7 @@ impl WatchIndex {
     #[inline]
     fn first_watcher(&self, hash: u64, is_match: impl Fn(&WatchKey) -> bool) -> Option<&Watcher> {
         let topic = self.topics.find(hash, |topic| is_match(&topic.key))?;
-        self.watchers.get(topic.first)
+        existing(self.watchers.get(topic.first))
     }
 }
 

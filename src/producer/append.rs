@@ -12,6 +12,7 @@ use super::states::ProducerStates;
 use super::transactions::{CompletedTransaction, OngoingTransaction};
 use super::validation::{ProducerAppendError, ProducerVerdict};
 use super::verification::Guard;
+use crate::slab::existing;
 use crate::time::Timestamp;
 use crate::transaction_version::TransactionVersion;
 
@@ -276,7 +277,7 @@ const RETAINED_CAPACITY: usize = 1024;
 impl MultiBatchBuffer {
     /// Returns the updated copy of a producer.
     pub(super) fn find(&self, producer_id: i64) -> Option<&UpdatedProducer> {
-        self.producers.get(*self.by_id.get(&producer_id)?)
+        existing(self.producers.get(*self.by_id.get(&producer_id)?))
     }
 
     /// Applies a batch to the updated copy of its producer. `committed` is the producer's entry
@@ -294,7 +295,7 @@ impl MultiBatchBuffer {
             self.new_producers += usize::from(slot.is_none());
             self.producers.len() - 1
         });
-        let Some(producer) = self.producers.get_mut(index) else {
+        let Some(producer) = existing(self.producers.get_mut(index)) else {
             return;
         };
         producer.verification_guard = verification_guard.or(producer.verification_guard);

@@ -14,6 +14,7 @@ use super::entry::ProducerEntry;
 use super::states::{ProducerStates, expiry_timestamp};
 use super::transactions::{CompletedTransaction, OngoingTransaction, UnreplicatedTransaction};
 use super::verification::{Guard, Verification};
+use crate::slab::existing;
 use crate::time::Timestamp;
 
 /// The whole state of a [`ProducerStates`], except for its config. Snapshot files hold less.
@@ -130,7 +131,7 @@ impl ProducerStates {
         let uses_append_time = self.config.expiry_time == ExpiryTime::Append;
         let slots = self.table.sorted_slots().into_iter();
         let producers = slots.filter_map(|slot| {
-            let (producer_id, entry) = (self.table.id(slot)?, *self.table.entry(slot)?);
+            let (producer_id, &entry) = existing(self.table.id(slot).zip(self.table.entry(slot)))?;
             let is_open = entry.current_transaction().is_some();
             let timestamp = self.table.timestamp(slot).filter(|_| uses_append_time && !is_open);
             let last_seen =

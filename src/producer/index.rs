@@ -9,6 +9,7 @@ use core::mem;
 use foldhash::fast::FixedState;
 
 use crate::heap;
+use crate::slab::existing;
 
 /// A hash table from the hashes of keys to slots, which are indexes into a separate array. The keys
 /// themselves are in the slots.
@@ -128,14 +129,14 @@ impl SlotIndex {
 
     /// Records that a key has moved to another slot.
     pub(super) fn relocate(&mut self, hash: u32, from: u32, to: u32) {
-        if let Ok((position, _)) = self.probe(hash, |slot| slot == from) {
+        if let Some((position, _)) = existing(self.probe(hash, |slot| slot == from).ok()) {
             self.set(position, Bucket { hash, slot: to });
         }
     }
 
-    /// Removes a slot, if it is in the index.
+    /// Removes a slot, which must be in the index.
     pub(super) fn remove(&mut self, hash: u32, slot: u32) {
-        let Ok((mut gap, _)) = self.probe(hash, |it| it == slot) else { return };
+        let Some((mut gap, _)) = existing(self.probe(hash, |it| it == slot).ok()) else { return };
         self.len -= 1;
         let mut position = self.next_position(gap);
         while let Some(&bucket) =
@@ -249,7 +250,7 @@ mod properties {
                 let slot = if is_high_slot { slot + 1000 } else { slot };
                 let hash = hash_of(slot % 1000);
                 match operation {
-                    0 => {
+                    0 if map.contains_key(&slot) => {
                         index.remove(hash, slot);
                         map.remove(&slot);
                     }

@@ -23,6 +23,7 @@ use super::validation::{
 };
 use super::verification::{Verification, Verifications};
 use crate::events::info;
+use crate::slab::existing;
 use crate::time::Timestamp;
 
 /// The capacity that a queue or a set of a state keeps after a burst. A steady load below it
@@ -433,7 +434,7 @@ impl ProducerStates {
         }
         for updated in &buffer.producers {
             if let Some(slot) = updated.slot
-                && let Some((entry, timestamp)) = self.table.slot_mut(slot, updated.id)
+                && let Some((entry, timestamp)) = existing(self.table.slot_mut(slot, updated.id))
             {
                 *entry = updated.entry;
                 let last_seen = expiry_timestamp(&self.config, entry, now);
@@ -499,7 +500,7 @@ impl ProducerStates {
     #[doc(alias = "activeProducers")]
     pub fn producers(&self) -> impl Iterator<Item = (i64, &ProducerEntry)> {
         let slots = self.table.sorted_slots().into_iter();
-        slots.filter_map(|slot| Some((self.table.id(slot)?, self.table.entry(slot)?)))
+        slots.filter_map(|slot| existing(self.table.id(slot).zip(self.table.entry(slot))))
     }
 
     /// The number of producers.

@@ -6,6 +6,7 @@ use foldhash::fast::FixedState;
 
 use super::entry::ProducerEntry;
 use super::index::{PagedVec, SlotIndex};
+use crate::slab::existing;
 
 /// The timestamp of a producer that cannot expire, because it has an open transaction.
 pub(super) const NEVER_EXPIRES: i64 = i64::MAX;
@@ -142,7 +143,7 @@ impl ProducerTable {
     pub(super) fn timestamps(&self) -> impl Iterator<Item = (i64, i64)> {
         (0..)
             .zip(&self.timestamps)
-            .filter_map(|(slot, &timestamp)| Some((self.id(slot)?, timestamp)))
+            .filter_map(|(slot, &timestamp)| Some((existing(self.id(slot))?, timestamp)))
     }
 
     /// Removes the `count` producers whose timestamp satisfies `predicate`.
@@ -173,7 +174,7 @@ impl ProducerTable {
         self.truncate(kept);
         self.index = SlotIndex::with_capacity(kept);
         for slot in 0..as_slot(kept) {
-            if let Some(id) = self.id(slot) {
+            if let Some(id) = existing(self.id(slot)) {
                 self.index.insert(self.hash(id), slot);
             }
         }
@@ -181,10 +182,10 @@ impl ProducerTable {
 
     /// Copies a producer from one slot to another.
     fn relocate(&mut self, from: usize, to: usize) {
-        let from = (self.slots.get(from).copied(), self.timestamps.get(from).copied());
-        if let (Some(slot), Some(timestamp)) = from
-            && let (Some(to_slot), Some(to_timestamp)) =
-                (self.slots.get_mut(to), self.timestamps.get_mut(to))
+        if let Some((&slot, &timestamp)) =
+            existing(self.slots.get(from).zip(self.timestamps.get(from)))
+            && let Some((to_slot, to_timestamp)) =
+                existing(self.slots.get_mut(to).zip(self.timestamps.get_mut(to)))
         {
             (*to_slot, *to_timestamp) = (slot, timestamp);
         }
@@ -192,9 +193,9 @@ impl ProducerTable {
 
     /// Removes the producer in a slot; the last producer moves into that slot. O(1).
     pub(super) fn remove(&mut self, slot: u32) {
-        let Some(end) = self.len().checked_sub(1) else { return };
+        let Some(end) = existing(self.len().checked_sub(1)) else { return };
         let last = as_slot(end);
-        let (Some(removed), Some(moved)) = (self.id(slot), self.id(last)) else { return };
+        let Some((removed, moved)) = existing(self.id(slot).zip(self.id(last))) else { return };
         self.index.remove(self.hash(removed), slot);
         if slot < last {
             self.index.relocate(self.hash(moved), last, slot);

@@ -308,6 +308,8 @@ impl TopologyManager {
                     self.unlocked_early.insert(group_id, (id, index));
                 }
             }
+        } else {
+            debug_assert!(false, "a deletion gets the result of a call that it has not made");
         }
         Deletion { trigger, step }
     }

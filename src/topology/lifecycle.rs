@@ -12,6 +12,7 @@ use super::stored_epoch::Groups;
 use crate::error_code::ErrorCode;
 use crate::events::debug;
 use crate::random::Random;
+use crate::slab::existing;
 use crate::time::Monotonic;
 
 /// The sentinel for no deadline: the maximum of the clock.
@@ -100,7 +101,7 @@ impl TopologyManager {
         }
         let ids: Vec<_> = self.operations.keys().copied().collect();
         for id in ids {
-            let Some(operation) = self.operations.get_mut(&id) else { continue };
+            let Some(operation) = existing(self.operations.get_mut(&id)) else { continue };
             operation.is_shard_unloaded = true;
             if operation.pending_call_count() == 0
                 && let Some(operation) = self.operations.remove(&id)
@@ -116,7 +117,7 @@ impl TopologyManager {
     fn cancel_call(&mut self, token: Token) {
         let Some(call) = self.calls.remove(token) else { return };
         let id = call.operation;
-        match self.operations.remove(&id).map(|it| it.kind) {
+        match existing(self.operations.remove(&id)).map(|it| it.kind) {
             Some(OperationKind::Push(_)) => self.fail_push(id, ErrorCode::NotCoordinator),
             Some(OperationKind::Deletion(deletion)) => {
                 let deletion =

@@ -201,13 +201,15 @@ impl TopologyManager {
     /// Sets the group's progress to [`DeleteProgress::Superseded`] in the deletion that unlocked
     /// the group early, if there is one. That deletion then writes no final record for the group.
     fn mark_superseded(&mut self, group_id: &str) {
-        if let Some((id, index)) = self.unlocked_early.remove(group_id)
-            && let Some(Operation { kind: OperationKind::Deletion(deletion), .. }) =
-                self.operations.get_mut(&id)
+        let Some((id, index)) = self.unlocked_early.remove(group_id) else { return };
+        if let Some(Operation { kind: OperationKind::Deletion(deletion), .. }) =
+            self.operations.get_mut(&id)
             && let DeletionStep::CallingPlugin { groups, .. } = &mut deletion.step
             && let Some(group) = groups.get_mut(index)
         {
             group.progress = DeleteProgress::Superseded;
+        } else {
+            debug_assert!(false, "a group that was unlocked early has no deletion");
         }
     }
 

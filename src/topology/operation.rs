@@ -17,6 +17,7 @@ use super::stored_epoch::{Belief, Groups, TopologyEpoch};
 use crate::error_code::ErrorCode;
 use crate::events::warn;
 use crate::random::Random;
+use crate::slab::existing;
 use crate::time::Monotonic;
 
 /// A metadata record to append: the group's current record, with new stored and failed topology
@@ -517,7 +518,7 @@ impl TopologyManager {
     /// tokens.
     fn waiting_operation(&self, token: Token) -> Option<(&Operation, usize)> {
         let call = self.calls.get(token)?;
-        Some((self.operations.get(&call.operation)?, call.index))
+        Some((existing(self.operations.get(&call.operation))?, call.index))
     }
 
     pub(super) fn on_call_result(
@@ -528,11 +529,12 @@ impl TopologyManager {
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) {
-        let Some(call) = self.calls.remove(token) else {
+        let Some(call) = existing(self.calls.remove(token)) else {
             return;
         };
         let id = call.operation;
-        let Some(Operation { kind, is_shard_unloaded }) = self.operations.remove(&id) else {
+        let Some(Operation { kind, is_shard_unloaded }) = existing(self.operations.remove(&id))
+        else {
             return;
         };
         match kind {

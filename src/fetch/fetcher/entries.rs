@@ -2,6 +2,7 @@
 //! builder in progress made to them.
 
 use crate::fetch::request::{FetchParams, PartitionRequest};
+use crate::slab::existing;
 use crate::topic::TopicId;
 use alloc::vec::Vec;
 use core::hash::BuildHasher;
@@ -254,7 +255,8 @@ impl Entries {
         entry.topic = NO_SLOT;
         entry.next = self.free_list_head;
         self.free_list_head = slot;
-        if let Ok(found) = self.index.find_entry(hash, |indexed| *indexed == slot) {
+        if let Some(found) = existing(self.index.find_entry(hash, |indexed| *indexed == slot).ok())
+        {
             found.remove();
         }
     }

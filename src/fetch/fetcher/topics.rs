@@ -4,7 +4,7 @@
 //! fetch request.
 
 use super::entries::NO_SLOT;
-use crate::slab::{Named, NamedSlab};
+use crate::slab::{Named, NamedSlab, existing};
 use crate::topic::{TopicId, TopicName};
 use alloc::vec::Vec;
 use core::mem;
@@ -108,7 +108,7 @@ impl Topics {
     /// Removes the topics without entries.
     pub(super) fn remove_unused(&mut self) {
         while let Some(index) = self.unused.pop() {
-            self.registry.remove(index);
+            existing(self.registry.remove(index));
         }
     }
 }
