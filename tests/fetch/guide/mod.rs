@@ -6,8 +6,8 @@ include!("host.rs");
 
 use crate::events::host_mistakes;
 use crate::seed::seeds;
-use core::num::NonZeroU32;
 use kafka_coordination::{SeededRandom, TopicName};
+use rand::RngExt;
 
 const TOPIC: &str = "orders";
 const PARTITIONS: usize = 3;
@@ -115,9 +115,9 @@ impl Run {
         let mut random = SeededRandom::new(seed);
         let fetcher = Fetcher {
             version,
-            replica_id: [-1, -1, 2][below(&mut random, 3)],
-            read_committed: below(&mut random, 3) == 0,
-            max_bytes: [1, 6 * RECORD_BYTES, 1 << 20][below(&mut random, 3)],
+            replica_id: [-1, -1, 2][random.random_range(0..3)],
+            read_committed: random.random_ratio(1, 3),
+            max_bytes: [1, 6 * RECORD_BYTES, 1 << 20][random.random_range(0..3)],
             session: FetcherSession::new(seed),
             generation: 1,
             offsets: [0; PARTITIONS],
@@ -132,16 +132,18 @@ impl Run {
 
     fn step(&mut self) {
         let random = &mut self.random;
-        let index = below(random, PARTITIONS);
+        let index = random.random_range(0..PARTITIONS);
         let log = self.broker.logs.as_mut().map(|it| &mut it[index]);
-        match (below(random, 30), log) {
-            (0..4, Some(log)) => log.end += below(random, 20) as i64,
+        match (random.random_range(0..30), log) {
+            (0..4, Some(log)) => log.end += random.random_range(0..20),
             (4 | 5, Some(log)) => log.storage = Storage::Ready,
-            (6, Some(log)) => log.storage = [Storage::Slow, Storage::Failing][below(random, 2)],
+            (6, Some(log)) => {
+                log.storage = [Storage::Slow, Storage::Failing][random.random_range(0..2)];
+            }
             (7, Some(log)) => log.start = log.end,
             (8, Some(_)) => self.delete_topic(),
             (0..9, None) => self.create_topic(),
-            (9, _) => self.fetcher.is_paused[index] = below(random, 3) == 0,
+            (9, _) => self.fetcher.is_paused[index] = random.random_ratio(1, 3),
             (10, _) => self.restart(),
             (11 | 12, _) if self.broker.waiting.is_none() => self.refresh_metadata(),
             (14, Some(log)) => log.unstable = log.unstable.xor(Some(log.end)),
@@ -298,10 +300,6 @@ impl Fetcher {
             forgotten: forgotten.collect(),
         }
     }
-}
-
-fn below(random: &mut SeededRandom, bound: usize) -> usize {
-    random.below(NonZeroU32::new(bound as u32).unwrap()) as usize
 }
 
 #[test]

@@ -8,9 +8,9 @@ use crate::host::{LIBRARIES, TODAY, YEARS_AGO};
 use crate::idempotent_producer::{Attempt, IdempotentProducer};
 use crate::seed::seeds;
 use core::mem;
-use core::num::NonZeroU32;
+use kafka_coordination::SeededRandom;
 use kafka_coordination::producer::{BatchHeader, encode_records};
-use kafka_coordination::{Random, SeededRandom};
+use rand::RngExt;
 use std::collections::VecDeque;
 
 const BROKER: i32 = 1;
@@ -90,24 +90,20 @@ struct Broker {
 }
 
 impl Broker {
-    fn below(&mut self, bound: usize) -> usize {
-        self.random.below(NonZeroU32::new(bound.try_into().unwrap()).unwrap()) as usize
-    }
-
     const fn now(&self) -> Timestamp {
         TODAY.saturating_add(self.ms)
     }
 
     fn step(&mut self) {
-        let client = self.below(self.clients.len());
-        match self.below(50) {
+        let client = self.random.random_range(0..self.clients.len());
+        match self.random.random_range(0..50) {
             0..6 => {
-                let records = 1 + self.below(3);
+                let records = self.random.random_range(1..=3);
                 self.clients[client].producer.send(0, records, i64::MAX, false);
             }
             6..12 => self.disk.flushed = self.disk.batches.len(),
-            12 | 13 => self.disk.is_failing = self.below(3) == 0,
-            14 => self.disk.is_follower = self.below(3) == 0,
+            12 | 13 => self.disk.is_failing = self.random.random_ratio(1, 3),
+            14 => self.disk.is_follower = self.random.random_ratio(1, 3),
             15 => self.disconnect(client),
             16 => self.crash(),
             17..21 => self.load(),
@@ -115,8 +111,8 @@ impl Broker {
                 // Retention deletes only records that no client will retry.
                 self.drain();
                 let deletable = self.disk.batches.len() - self.disk.deleted;
-                self.disk.deleted += self.below(2 * deletable + 1).min(deletable);
-                self.ms += [0, DAY_MS][self.below(2)];
+                self.disk.deleted += self.random.random_range(0..=2 * deletable).min(deletable);
+                self.ms += [0, DAY_MS][self.random.random_range(0..2)];
             }
             22 => {
                 let now = self.now();
@@ -138,7 +134,7 @@ impl Broker {
 
     /// The log loses some of the batches that are not flushed.
     fn crash(&mut self) {
-        self.disk.flushed += self.below(self.disk.batches.len() - self.disk.flushed + 1);
+        self.disk.flushed = self.random.random_range(self.disk.flushed..=self.disk.batches.len());
         self.disk.batches.truncate(self.disk.flushed);
         self.states = None;
         (0..self.clients.len()).for_each(|client| self.disconnect(client));
