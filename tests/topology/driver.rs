@@ -1,6 +1,6 @@
 //! Random client requests, log and plugin events, and restarts on a broker with three groups.
 
-use crate::streams_broker::{Behaviour, Broker, Group};
+use crate::streams_broker::{Behaviour, Broker, Group, Response};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{Fencing, Plugin, TopologyConfig, TopologyEpoch};
 use proptest::prelude::*;
@@ -31,7 +31,8 @@ pub(crate) enum Step {
     ApplyAbandonedCall(usize),
     /// Earlier results are repeated, and those of crashed managers arrive late.
     ReportOldResults,
-    FailAppend(ErrorCode),
+    /// Sets the results of the next appends, whatever causes them.
+    FailAppends(Vec<ErrorCode>),
     SetCommitsAtOnce(bool),
     /// Commits all appended batches of the log.
     Commit,
@@ -67,12 +68,15 @@ fn call_result() -> impl Strategy<Value = Behaviour> {
     ]
 }
 
-fn log_error() -> impl Strategy<Value = ErrorCode> {
-    prop_oneof![
-        Just(ErrorCode::NotEnoughReplicas),
-        Just(ErrorCode::NotLeaderOrFollower),
-        Just(ErrorCode::MessageTooLarge),
-    ]
+/// The results of consecutive appends. Half succeed, so that each write of an operation can fail.
+pub(crate) fn append_results() -> impl Strategy<Value = Vec<ErrorCode>> {
+    let result = prop_oneof![
+        3 => Just(ErrorCode::None),
+        1 => Just(ErrorCode::NotEnoughReplicas),
+        1 => Just(ErrorCode::NotLeaderOrFollower),
+        1 => Just(ErrorCode::MessageTooLarge),
+    ];
+    prop::collection::vec(result, 1..8)
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -89,7 +93,7 @@ fn step() -> impl Strategy<Value = Step> {
         8 => (0..4_usize, call_result()).prop_map(|(index, call_result)| Step::CompleteCall(index, call_result)),
         2 => (0..2_usize).prop_map(Step::ApplyAbandonedCall),
         4 => Just(Step::ReportOldResults),
-        1 => log_error().prop_map(Step::FailAppend),
+        1 => append_results().prop_map(Step::FailAppends),
         1 => any::<bool>().prop_map(Step::SetCommitsAtOnce),
         6 => Just(Step::Commit),
         3 => (0..70_000_i64).prop_map(Step::AdvanceTime),
@@ -173,7 +177,7 @@ pub(crate) fn execute_step(broker: &mut Broker, step_index: u32, step: &Step) {
         }
         Step::ApplyAbandonedCall(index) => broker.plugin.apply_abandoned_call(*index),
         Step::ReportOldResults => broker.report_old_results(),
-        Step::FailAppend(error) => broker.log.errors.push_back(*error),
+        Step::FailAppends(results) => broker.log.errors.extend(results),
         Step::SetCommitsAtOnce(commits_at_once) => {
             broker.log.commits_at_once = *commits_at_once;
             if *commits_at_once {
@@ -216,4 +220,28 @@ pub(crate) fn complete_all(broker: &mut Broker) {
         let Some(&call) = broker.plugin.pending().first() else { return };
         broker.complete_call(call, Behaviour::Success);
     }
+}
+
+/// Lets hours pass, in which the first appends have these results and all later ones succeed. Only
+/// timers run, and the members send heartbeats with this epoch, and push if they are asked to.
+pub(crate) fn pass_time(broker: &mut Broker, results: &[ErrorCode], member_epoch: i32) {
+    const MAX_BACKOFF_MS: i64 = 3_600_000;
+    const REQUEST: u32 = u32::MAX;
+    broker.log.errors.extend(results);
+    // While work is left, each hour uses up a result. After that a member leaves in one hour, and
+    // its group expires in the next.
+    for _ in 0..results.len() + 2 {
+        broker.advance(MAX_BACKOFF_MS);
+        broker.tick();
+        broker.expire_groups(REQUEST);
+        for (group_id, group) in broker.log.latest.0.clone() {
+            for member in &group.members {
+                broker.heartbeat(REQUEST, &group_id, member, member_epoch, HEARTBEAT_VERSION, None);
+                if let Response::Heartbeat { is_requested: true, .. } = broker.responses[&REQUEST] {
+                    broker.push(REQUEST, &group_id, member, group.current.unwrap().get());
+                }
+            }
+        }
+    }
+    broker.log.errors.clear();
 }

@@ -25,7 +25,7 @@
 //! - TB-11: a failed delete clears no backoff window.
 //! - TB-12: no delete is started for a group that has members, or that has nothing stored.
 //! - TB-13: if the plugin works, the description of a group with a member is eventually stored, and
-//!   an empty group is eventually removed.
+//!   an empty group is eventually removed, whichever writes have failed. Nothing is then left.
 //! - TB-14: a group has one operation at a time.
 //! - TB-15: no state is kept for removed groups or an unloaded shard, except for pending calls.
 //! - TB-16: a manager that was exported and imported continues as before.
@@ -36,14 +36,17 @@
 //! a few operations on one group.
 
 use crate::deviations::group;
-use crate::driver::{GROUPS, Step, broker, broker_with_groups, complete_all, execute_step, steps};
+use crate::driver::{
+    GROUPS, Step, append_results, broker, broker_with_groups, complete_all, execute_step,
+    pass_time, steps,
+};
 use crate::events::without_host_mistakes;
 use crate::operations::run_input;
 use crate::seed::cases;
 use crate::streams_broker::{Behaviour, Broker, Event, Response};
 use kafka_coordination::topology::{
     Backoff, BackoffConfig, BackoffWindow, Belief, Caller, Life, Mark, StoredEpoch, StreamsGroup,
-    TopologyEpoch, TopologyManager, mark,
+    TopologyEpoch, TopologyManager, TopologyStats, mark,
 };
 use kafka_coordination::{ErrorCode, Monotonic, Random};
 use proptest::prelude::*;
@@ -345,33 +348,30 @@ proptest! {
     }
 
     #[test]
-    fn tb_13_descriptions_are_eventually_stored_and_deleted(steps in steps()) {
+    fn tb_13_descriptions_are_eventually_stored_and_deleted(
+        steps in steps(),
+        [while_live, while_leaving] in [append_results(), append_results()],
+    ) {
         let mut broker = run_checked(&steps, |_| {});
         complete_all(&mut broker);
-        for group_id in GROUPS {
-            let Some(group) = broker.log.latest.0.get(group_id).filter(|it| it.is_streams()) else {
-                continue;
-            };
-            if let Some(member) = group.members.first().cloned()
-                && let Some(current) = group.current
-            {
-                broker.push(1_000, group_id, &member, current.get());
-                let [latest, _] = stored_epoch(&broker, group_id);
-                prop_assert_eq!(latest, Some(StoredEpoch::Held(current)));
+        pass_time(&mut broker, &while_live, 7);
+        for (group_id, group) in broker.log.latest.0.clone() {
+            let member = group.members.first().expect("an empty group has expired");
+            let current = group.current.unwrap();
+            // No member is asked for a description that the plugin has rejected permanently.
+            if group.description_epochs.failed == Some(current) {
+                broker.push(1_000, &group_id, member, current.get());
             }
-            for member in broker.log.latest.0[group_id].members.clone() {
-                broker.heartbeat(1_001, group_id, &member, -1, 1, None);
-            }
+            prop_assert_eq!(stored_epoch(&broker, &group_id), [Some(StoredEpoch::Held(current)); 2]);
         }
-        complete_all(&mut broker);
-        broker.cleanup(1_002);
-        broker.expire_groups(1_003);
-        complete_all(&mut broker);
+        pass_time(&mut broker, &while_leaving, -1);
         for group_id in GROUPS {
             prop_assert_eq!(stored_epoch(&broker, group_id), [None, None]);
             prop_assert_eq!(broker.plugin.description_epoch(group_id), None);
         }
-        prop_assert_eq!(broker.manager.operation_count(), 0);
+        let TopologyStats { operations, plugin_calls, backoff_windows, cleanup_candidates, .. } =
+            broker.manager.stats();
+        prop_assert_eq!([operations, plugin_calls, backoff_windows, cleanup_candidates], [0; 4]);
     }
 
     #[test]

@@ -274,7 +274,10 @@ impl Broker {
         self.log.is_failing = false;
         self.load();
         for group_id in GROUPS {
-            self.change_members(group_id, Life::Empty);
+            // To observe an empty group again would hide that the manager has forgotten it.
+            if self.log.has_member(group_id, PUSH_REQUEST.member_id) {
+                self.change_members(group_id, Life::Empty);
+            }
         }
         for _ in 0..40 {
             self.log.committed = self.log.records.len();

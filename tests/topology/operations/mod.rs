@@ -312,7 +312,18 @@ impl Host<'_> {
             self.writes.remove(index)
         };
         let result = if self.input.one_in(4) { Err(self.input.pick(&LOG_ERRORS)) } else { Ok(()) };
+        if result.is_err() && self.input.one_in(2) {
+            self.roll_back();
+        }
         self.complete_write(operation, result);
+    }
+
+    fn roll_back(&mut self) {
+        for group_id in GROUP_IDS {
+            let group = self.environment.group_mut(group_id);
+            group.latest = group.committed;
+            self.observe(group_id);
+        }
     }
 
     fn complete_write(
