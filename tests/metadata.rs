@@ -7,7 +7,7 @@
 
 use kafka_coordination::TopicId;
 use kafka_coordination::metadata::{
-    ChangedTopic, ClusterImage, ImageChanges, ImageDelta, MetadataImage, TopicView,
+    ChangedTopic, ClusterImage, ImageChanges, ImageDelta, MetadataImage, TopicNames, TopicView,
 };
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -126,6 +126,10 @@ impl Model {
         Some(())
     }
 
+    fn id_of(&self, name: &str) -> Option<u128> {
+        self.topics.iter().find(|(_, topic)| topic.name == name).map(|(&id, _)| id)
+    }
+
     fn rack(&self, broker: i32) -> Option<&'static str> {
         self.brokers.get(&broker).copied().flatten()
     }
@@ -185,13 +189,12 @@ fn assert_same(image: &ClusterImage, model: &Model) {
             topic,
             model.topics.get(&id).map(|topic| (topic.name, topic.partitions.clone()))
         );
+        let name = image.topic_name(TopicId::from_u128(id));
+        assert_eq!(name.as_deref(), model.topics.get(&id).map(|topic| topic.name));
     }
     for name in ["a", "b", "c", ""] {
         let id = image.topic_by_name(name).map(|topic| topic.id().as_u128());
-        assert_eq!(
-            id,
-            model.topics.iter().find(|(_, topic)| topic.name == name).map(|(&id, _)| id)
-        );
+        assert_eq!(id, model.id_of(name));
     }
     for broker in -1..5 {
         assert_eq!(image.rack(broker), model.rack(broker));
@@ -229,6 +232,15 @@ fn assert_difference(
     let racks: Vec<i32> =
         (0..5).filter(|&broker| before.rack(broker) != after.rack(broker)).collect();
     assert_eq!(changes.racks(), racks);
+
+    // A host with its own image lists the same changes in any order, and may repeat them.
+    let topics = ["c", "a", "b", "c"].map(|name| (name, before.id_of(name), after.id_of(name)));
+    let topics = topics
+        .into_iter()
+        .filter(|&(_, old, new)| old != new || new.is_some_and(|id| changed_topics.contains(&id)))
+        .map(|(name, old, new)| (name, old.map(TopicId::from_u128), new.map(TopicId::from_u128)));
+    let racks: Vec<_> = racks.iter().rev().chain(&racks).copied().collect();
+    assert_eq!(ImageChanges::new(topics, &racks), *changes);
 }
 
 proptest! {

@@ -43,9 +43,13 @@ fn a_request_is_repeated_at_once_after_a_timeout_and_backs_off_after_an_error() 
     let mut ids = exhausted();
     ids.timed_out();
     assert_eq!((ids.take(NOW), ids.poll_request()), (NO_ID, true));
-    ids.refused(NOW);
-    assert_eq!((ids.take(NOW.saturating_add(49)), ids.poll_request()), (NO_ID, false));
-    assert_eq!((ids.take(NOW.saturating_add(50)), ids.poll_request()), (NO_ID, true));
+    let grant_used_ids =
+        |ids: &mut ProducerIds, now| ids.granted(ProducerIdBlock::new(0, 20).unwrap(), now);
+    for (ms, fail) in [1_000, 2_000].into_iter().zip([ProducerIds::refused, grant_used_ids]) {
+        fail(&mut ids, NOW.saturating_add(ms));
+        assert_eq!((ids.take(NOW.saturating_add(ms + 49)), ids.poll_request()), (NO_ID, false));
+        assert_eq!((ids.take(NOW.saturating_add(ms + 50)), ids.poll_request()), (NO_ID, true));
+    }
 }
 
 /// A broker whose controller's responses come late, twice, out of order or not at all.

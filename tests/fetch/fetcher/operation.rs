@@ -29,8 +29,8 @@ pub(crate) enum Target {
 pub(crate) enum Operation {
     /// Builds a request, adding one partition at a time.
     Build(RequestedPartitions),
-    /// Builds a request, adding one topic at a time.
-    BuildByTopic(Vec<TopicEntry>),
+    /// Builds a request, adding one topic at a time. The partitions take the parameters in turn.
+    BuildByTopic(Vec<TopicEntry>, Vec<FetchParams>),
     /// Builds a request from the session's partitions, in another order or with small changes.
     Rebuild {
         rotation: usize,
@@ -161,8 +161,9 @@ pub(crate) fn operation() -> impl Strategy<Value = Operation> {
     let changes = |max| vec((targets(), params()), 0..max);
     prop_oneof![
         3 => vec((keys(), params()), 0..12).prop_map(Operation::Build).boxed(),
-        2 => topic_entries().prop_map(Operation::BuildByTopic).boxed(),
-        1 => many_topic_entries().prop_map(Operation::BuildByTopic).boxed(),
+        3 => (prop_oneof![2 => topic_entries(), 1 => many_topic_entries()], vec(params(), 1..4))
+            .prop_map(|(topics, params)| Operation::BuildByTopic(topics, params))
+            .boxed(),
         8 => (0..24_usize, 0..24_usize, changes(4), prop::bool::weighted(0.3))
             .prop_map(|(rotation, removed_index, changed, adds_twice)| {
                 Operation::Rebuild { rotation, removed_index, changed, adds_twice }

@@ -1,9 +1,7 @@
 //! Compares `FetcherSession` with a reference model, over random sequences of operations.
 
 use crate::events::host_mistakes;
-use crate::fetcher::fixture::{
-    NO_ID, PartitionKey, TOPIC_ID_A, TOPIC_ID_B, TopicEntry, at_offset, keys,
-};
+use crate::fetcher::fixture::{NO_ID, PartitionKey, TOPIC_ID_A, TOPIC_ID_B, TopicEntry, keys};
 use crate::fetcher::model::{Model, RequestData};
 use crate::fetcher::operation::{
     NAMES, Operation, PARTITIONS, RequestedPartitions, Target, operation,
@@ -34,7 +32,7 @@ impl SessionAndModel {
     fn call(&mut self, operation: Operation) {
         match operation {
             Operation::Build(requested_partitions) => self.build(&requested_partitions),
-            Operation::BuildByTopic(topics) => self.build_by_topic(&topics),
+            Operation::BuildByTopic(topics, params) => self.build_by_topic(&topics, &params),
             Operation::Rebuild { rotation, removed_index, changed, adds_twice } => {
                 let mut requested = self.model.requested_partitions();
                 if removed_index < requested.len() {
@@ -147,15 +145,16 @@ impl SessionAndModel {
         assert_eq!(request_data(plan, &self.model), expected);
     }
 
-    fn build_by_topic(&mut self, topics: &[TopicEntry]) {
-        let params = at_offset(1);
+    fn build_by_topic(&mut self, topics: &[TopicEntry], params: &[FetchParams]) {
+        let mut params = params.iter().cycle();
         let mut requested = Vec::new();
         let mut builder = self.session.wish();
         for (id, name, partitions) in topics {
-            let requests =
-                partitions.iter().map(|&partition| PartitionRequest { partition, params });
-            builder.add_topic(*id, name, requests);
-            requested.extend(partitions.iter().map(|&it| ((*id, name.clone(), it), params)));
+            let requests = partitions.iter().zip(&mut params).map(|(&partition, &params)| {
+                requested.push(((*id, name.clone(), partition), params));
+                PartitionRequest { partition, params }
+            });
+            builder.add_topic(*id, name, requests.collect::<Vec<_>>());
         }
         let expected = self.model.build(&requested);
         assert_eq!(request_data(builder.build(), &self.model), expected);

@@ -191,7 +191,7 @@ fn response_of(response: &FetchAnswer, included: Vec<bool>) -> Response {
         error: response.error,
         session_id: response.session_id,
         throttle_time_ms: response.throttle_time_ms,
-        evicted: response.evicted.map(|it| (it.session_id, it.reason)),
+        evicted: response.evicted.map(|it| (it.session_id, it.principal, it.reason)),
         included,
     }
 }

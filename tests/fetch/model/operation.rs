@@ -228,12 +228,12 @@ fn request() -> impl Strategy<Value = RequestSpec> {
 fn strided_runs() -> impl Strategy<Value = Vec<(KeySpec, FetchParams)>> {
     let topics_and_partitions = select(&[(1_u8, 24), (3, 8), (2, 3), (12, 2), (9, 1)]);
     let first = select(&[0, 0, 2, -1, i32::MAX - 2]);
-    (topics_and_partitions, first, select(&[1, 1, 2, -1, 0]), params()).prop_map(
+    (topics_and_partitions, first, select(&[1, 1, 2, -1, 0]), vec(params(), 1..6)).prop_map(
         |((topics, partitions), first, stride, params)| {
             let run = |topic| {
                 (0..partitions).map(move |index| (topic, topic, first.wrapping_add(index * stride)))
             };
-            (1..=topics).flat_map(run).map(|key| (key, params)).collect()
+            (1..=topics).flat_map(run).zip(params.into_iter().cycle()).collect()
         },
     )
 }

@@ -3,7 +3,7 @@
 use crate::model::topic_set::{TopicNamesById, resolve_topic_name};
 use kafka_coordination::fetch::{
     FetchCache, FetchContext, FetchMetadata, FetchParams, FetchRequest, FetcherKind,
-    ForgottenTopic, PartitionRequest, Profile, RequestTopic,
+    PartitionRequest, Profile,
 };
 use kafka_coordination::metadata::TopicNames;
 use kafka_coordination::{Monotonic, TopicId};
@@ -55,43 +55,13 @@ impl Request {
         names: &impl TopicNames,
         now: Monotonic,
     ) -> FetchContext {
-        let to_request = |(key, params): &(PartitionKey, FetchParams)| PartitionRequest {
-            partition: key.partition,
-            params: *params,
-        };
-        let is_same_topic = |left: &PartitionKey, right: &PartitionKey| {
-            left.id == right.id && left.name == right.name
-        };
-        let runs = || self.requested.chunk_by(|left, right| is_same_topic(&left.0, &right.0));
-        let lists: Vec<Vec<_>> = runs().map(|run| run.iter().map(to_request).collect()).collect();
-        let topics: Vec<_> = runs()
-            .zip(&lists)
-            .map(|(run, partitions)| RequestTopic {
-                id: run[0].0.id,
-                name: &run[0].0.name,
-                partitions,
-            })
-            .collect();
-        let runs = || self.forgotten.chunk_by(|left, right| is_same_topic(left, right));
-        let lists: Vec<Vec<_>> =
-            runs().map(|run| run.iter().map(|key| key.partition).collect()).collect();
-        let forgotten: Vec<_> = runs()
-            .zip(&lists)
-            .map(|(run, partitions)| ForgottenTopic {
-                id: run[0].id,
-                name: &run[0].name,
-                partitions,
-            })
-            .collect();
-        let request = FetchRequest {
-            version: self.version,
-            metadata: self.metadata,
-            fetcher: self.fetcher,
-            profile: self.profile,
-            principal: self.principal,
-            topics: &topics,
-            forgotten: &forgotten,
-        };
-        cache.begin(&request, names, now)
+        let requested = self.requested.iter().map(|&(ref key, params)| {
+            (key.id, &*key.name, PartitionRequest { partition: key.partition, params })
+        });
+        let forgotten = self.forgotten.iter().map(|key| (key.id, &*key.name, key.partition));
+        let &Self { version, metadata, fetcher, profile, principal, .. } = self;
+        let request =
+            FetchRequest { fetcher, profile, principal, ..FetchRequest::new(version, metadata) };
+        request.with_lists(requested, forgotten, |request| cache.begin(request, names, now))
     }
 }

@@ -51,7 +51,8 @@ pub(crate) enum Call {
     LoadSnapshot(i64, Vec<SnapshotEntry>),
     Replay(ProducerBatch),
     Rebuild(RebuildCall),
-    ExportAndImport,
+    /// The import has these settings.
+    ExportAndImport(Settings),
     /// `with_producers`, from the bytes of all entries.
     Restore,
 }
@@ -181,9 +182,9 @@ impl Checked {
             }
             Call::Replay(batch) => assert_eq!(states.replay(&batch, now), reference.replay(&batch)),
             Call::Rebuild(ref rebuild) => self.rebuild(rebuild),
-            Call::ExportAndImport => {
-                let imported = ProducerStates::import(states.config().clone(), &states.export());
-                match reference.export_and_import() {
+            Call::ExportAndImport(settings) => {
+                let imported = ProducerStates::import(settings.config(), &states.export());
+                match reference.export_and_import(settings) {
                     Ok(()) => self.replace(imported.unwrap()),
                     Err(error) => assert_eq!(imported.err(), Some(error)),
                 }

@@ -231,7 +231,10 @@ impl Generator {
         ];
         let base_offset = self.or_unusual(end, &unusual);
         let delta = self.or_unusual(delta, &[-1, 3, 4, 5, i32::MAX.into(), 1 << 31]);
-        let position = Position { segment_base_offset: base_offset / 4, byte: base_sequence };
+        let position = Position {
+            segment_base_offset: self.between(0, 999),
+            byte: self.random.next_u32().cast_signed(),
+        };
         ProducerBatch {
             producer_id: id,
             producer_epoch,
@@ -411,7 +414,8 @@ impl Generator {
             0 => Call::TruncateFully(end),
             1 => Call::Truncate(start, end),
             2 => Call::Restore,
-            3..5 => Call::ExportAndImport,
+            3 => Call::ExportAndImport(reference.settings),
+            4 => Call::ExportAndImport(self.settings()),
             5..8 => Call::LoadSnapshot(end, self.snapshot_entries(reference)),
             _ => Call::Rebuild(self.rebuild(reference, start, end)),
         }

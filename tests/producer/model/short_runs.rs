@@ -62,7 +62,7 @@ fn choices(checked: &Checked) -> Vec<Call> {
         Call::Truncate(0, end + 1),
         Call::LoadSnapshot(end, reference.snapshot_entries()),
         Call::Rebuild(rebuild),
-        Call::ExportAndImport,
+        Call::ExportAndImport(reference.settings),
         Call::Restore,
     ]
 }

@@ -6,6 +6,7 @@ mod encoder;
 mod kafka;
 mod malformed;
 mod reading;
+mod round_trips;
 
 use kafka_coordination::producer::{
     Compression, ProducerBatch, RecordBatch, RecordBatchError as Error,

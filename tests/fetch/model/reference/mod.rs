@@ -128,7 +128,8 @@ pub(crate) struct Response {
     pub(crate) error: ErrorCode,
     pub(crate) session_id: i32,
     pub(crate) throttle_time_ms: i32,
-    pub(crate) evicted: Option<(i32, EvictionReason)>,
+    /// The session id, the principal and the reason.
+    pub(crate) evicted: Option<(i32, u64, EvictionReason)>,
     /// For each read result, whether the response includes it.
     pub(crate) included: Vec<bool>,
 }
@@ -473,6 +474,7 @@ impl Model {
             return;
         };
         if let Some((id, reason)) = evicted {
+            response.evicted = Some((id, shard.find(id).unwrap().borrow().principal, reason));
             shard.remove(id);
             *match reason {
                 EvictionReason::Stale => &mut self.counts.evicted_stale,
@@ -505,7 +507,6 @@ impl Model {
         shard.touch(&session, now);
         self.counts.created += 1;
         response.session_id = new_session_id;
-        response.evicted = evicted;
     }
 
     pub(crate) fn throttle(&mut self, context: &Context, throttle_time_ms: i32) -> Response {

@@ -1,6 +1,6 @@
 //! Snapshots, truncation, replays and imports of the reference model.
 
-use super::{AppendContext, Producer, Reference, put};
+use super::{AppendContext, Producer, Reference, Settings, put};
 use kafka_coordination::producer::{
     CompletedTransaction, Content, ExpiryTime, OngoingTransaction, Origin, ProducerAppendError,
     ProducerBatch, ProducerLoadError, ProducerStateError, ProducerVerdict, ReloadFrom,
@@ -168,7 +168,10 @@ impl Reference {
     }
 
     /// Loses what an export lacks. Fails for a value that the host should not have passed.
-    pub(crate) fn export_and_import(&mut self) -> Result<(), ProducerStateError> {
+    pub(crate) fn export_and_import(
+        &mut self,
+        settings: Settings,
+    ) -> Result<(), ProducerStateError> {
         if let Some(error) = self.producers.iter().find_map(Producer::import_error) {
             return Err(error);
         }
@@ -178,10 +181,12 @@ impl Reference {
                 return Err(ProducerStateError::Offset { offset });
             }
         }
-        for producer in &self.producers.clone() {
-            self.store(producer.clone(), self.exported_last_seen(producer));
+        let exported: Vec<_> =
+            self.producers.iter().map(|it| (it.clone(), self.exported_last_seen(it))).collect();
+        self.settings = Settings { first_guard: self.next_guard, ..settings };
+        for (producer, last_seen) in exported {
+            self.store(producer, last_seen);
         }
-        self.settings.first_guard = self.next_guard;
         self.removed_ids.clear();
         self.refusals.clear();
         self.batches_end_offset = self.end_offset;
