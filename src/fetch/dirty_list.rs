@@ -175,6 +175,7 @@ impl DirtyList {
         let (mut is_sorted, mut last_distance) = (true, 0);
         self.slots.retain(|&slot| {
             let Some(entry) = existing(table.entries.get_mut(slot as usize)) else { return false };
+            debug_assert_ne!(entry.state(), TrackingState::Clean, "a mark would list it twice");
             let is_dirty = entry.is_live() && entry.state().is_dirty();
             entry.set_state(if is_dirty { TrackingState::Dirty } else { TrackingState::Clean });
             if is_dirty {

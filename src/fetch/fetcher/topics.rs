@@ -330,7 +330,9 @@ mod tests {
         // Each builder replaces one id.
         for generation in 1..=3 * USED_IDS {
             let len = map.len();
+            let last_request: Vec<_> = map.iter().collect();
             map.begin();
+            assert!(map.iter().eq(last_request), "the builder may be dropped");
             drops += u32::from(map.len() < len);
             for topic in generation..generation + USED_IDS {
                 map.bind(TopicId::from_u128(topic.into()), NO_SLOT, topic, generation);
