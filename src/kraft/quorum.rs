@@ -28,7 +28,7 @@ pub struct QuorumState {
     /// The number of transitions so far.
     pub(super) generation: u64,
     /// Whether the replica may start elections as an observer, since its removal is not known to
-    /// be committed. Only a `Replica` knows that, so this is `false` for any other owner.
+    /// be committed. A `Replica` sets this before each transition. It is `false` for any other owner.
     pub(super) has_uncommitted_removal: bool,
 }
 
@@ -193,7 +193,7 @@ impl QuorumState {
     }
 
     /// Whether the replica starts an election when it has no leader.
-    pub(super) fn may_start_election(&self, log: LogVoters<'_>) -> bool {
+    fn may_start_election(&self, log: LogVoters<'_>) -> bool {
         self.has_uncommitted_removal || !self.is_observer(log)
     }
 

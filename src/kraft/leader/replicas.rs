@@ -158,7 +158,7 @@ impl Replicas {
     /// Voters that remain keep their `has_fetched` flag for check-quorum. Returns whether the set
     /// has changed.
     pub(super) fn set_voters(&mut self, voter_set: &VoterSet) -> bool {
-        if self.voter_set == *voter_set {
+        if self.voter_set.is_same(voter_set) {
             return false;
         }
         let mut old = mem::take(&mut self.voters);

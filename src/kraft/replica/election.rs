@@ -8,7 +8,7 @@ use crate::kraft::effect::Reply;
 use crate::kraft::epoch::{EpochState, VoterAnswer};
 use crate::kraft::log::LogVoters;
 use crate::kraft::message::{Answer, Request, RequestHeader, VoteRequest};
-use crate::kraft::quorum::Entered;
+use crate::kraft::quorum::{Entered, QuorumState};
 use crate::kraft::voters::ReplicaKey;
 use crate::random::Random;
 use crate::request_id::RequestId;
@@ -82,10 +82,9 @@ impl Replica {
             && (state.can_grant_vote(candidate, is_up_to_date, is_pre_vote)
                 || is_pre_vote && is_up_to_date && self.has_fetch_timed_out(context.now));
         if granted && !is_pre_vote && state.voted_key().is_none() {
-            let latest_voters = LogVoters::from(&self.control_log);
+            let (quorum, latest_voters) = self.prepare_transition();
             let (random, now) = (&mut context.random, context.now);
-            let entered =
-                self.quorum.vote_for(self.quorum.epoch(), candidate, latest_voters, random, now)?;
+            let entered = quorum.vote_for(quorum.epoch(), candidate, latest_voters, random, now)?;
             self.on_transition(entered, context);
         }
         Ok(Ok(granted))
@@ -102,18 +101,25 @@ impl Replica {
         matches!(self.quorum.state(), EpochState::Follower(state) if state.remaining_fetch_ms(now) == 0)
     }
 
-    /// Lets a removed voter start elections until it knows that its removal is committed.
+    /// Whether this is a removed voter that does not know its removal to be committed. It may still
+    /// start elections.
     ///
     /// `Deviation:` in Kafka a voter starts no election once its log has its removal. If that log is
     /// the longest, and the other voters need its vote, no leader is ever elected. This is the rule
     /// of Ongaro's thesis, section 4.2.2. The replica needs a majority of the latest voters, so its
     /// own vote does not count, and as leader it resigns at its first commit.
-    pub(super) fn track_own_removal(&mut self) {
+    pub(super) fn has_uncommitted_removal(&self) -> bool {
         // Any other replica does not flush the records that it fetches.
         let local = self.config.quorum.local_key().filter(|_| self.config.can_become_voter);
-        self.quorum.has_uncommitted_removal = local.is_some_and(|local| {
+        local.is_some_and(|local| {
             self.control_log.has_uncommitted_removal(&local, self.log.committed_offset())
-        });
+        })
+    }
+
+    /// Returns the quorum state and the latest voters, for a transition.
+    pub(super) fn prepare_transition(&mut self) -> (&mut QuorumState, LogVoters<'_>) {
+        self.quorum.has_uncommitted_removal = self.has_uncommitted_removal();
+        (&mut self.quorum, LogVoters::from(&self.control_log))
     }
 
     /// Runs the steps that follow every transition. The election state is persisted first.
@@ -143,10 +149,9 @@ impl Replica {
         leader_id: Option<i32>,
         context: &mut Context<'_>,
     ) -> Result<(), Fatal> {
-        let latest_voters = LogVoters::from(&self.control_log);
+        let (quorum, latest_voters) = self.prepare_transition();
         let (random, now) = (&mut context.random, context.now);
-        let entered =
-            self.quorum.become_unattached(epoch, leader_id, latest_voters, random, now)?;
+        let entered = quorum.become_unattached(epoch, leader_id, latest_voters, random, now)?;
         self.on_transition(entered, context);
         self.fail_delayed_fetches(ErrorCode::NotLeaderOrFollower);
         self.notify_leader_change();
@@ -156,9 +161,8 @@ impl Replica {
 
     /// Starts an election with a round of pre-votes.
     pub(super) fn become_prospective(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
-        let latest_voters = LogVoters::from(&self.control_log);
-        let entered =
-            self.quorum.become_prospective(latest_voters, &mut context.random, context.now)?;
+        let (quorum, latest_voters) = self.prepare_transition();
+        let entered = quorum.become_prospective(latest_voters, &mut context.random, context.now)?;
         self.on_transition(entered, context);
         self.connections.reset_all();
         self.count_votes(context)
@@ -167,9 +171,8 @@ impl Replica {
     /// Transitions to candidate, which requests standard votes. If a peer does not support
     /// pre-votes, this transition happens before the pre-vote round is complete.
     pub(super) fn become_candidate(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
-        let latest_voters = LogVoters::from(&self.control_log);
-        let entered =
-            self.quorum.become_candidate(latest_voters, &mut context.random, context.now)?;
+        let (quorum, latest_voters) = self.prepare_transition();
+        let entered = quorum.become_candidate(latest_voters, &mut context.random, context.now)?;
         self.on_transition(entered, context);
         self.notify_leader_change();
         self.connections.reset_all();

@@ -8,7 +8,6 @@ use crate::events::debug;
 use crate::kraft::effect::{ReplicaEffect, Reply};
 use crate::kraft::epoch::{EpochState, Follower};
 use crate::kraft::leader::end_quorum_backoff_ms;
-use crate::kraft::log::LogVoters;
 use crate::kraft::message::{
     AddVoterRequest, Answer, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchRecordsRequest,
     FetchSnapshotRequest, FetchedRecords, KnownHighWatermark, LogBatch, Request, RequestHeader,
@@ -182,8 +181,8 @@ impl Replica {
         if !endpoints.is_empty() {
             return self.become_follower(self.quorum.epoch(), leader_id, endpoints, context);
         }
-        let latest_voters = LogVoters::from(&self.control_log);
-        let entered = self.quorum.note_leader(leader_id, latest_voters, context.now)?;
+        let (quorum, latest_voters) = self.prepare_transition();
+        let entered = quorum.note_leader(leader_id, latest_voters, context.now)?;
         self.on_transition(entered, context);
         self.notify_leader_change();
         self.connections.reset_all();
@@ -197,10 +196,9 @@ impl Replica {
         endpoints: Endpoints,
         context: &mut Context<'_>,
     ) -> Result<(), Fatal> {
-        let latest_voters = LogVoters::from(&self.control_log);
+        let (quorum, latest_voters) = self.prepare_transition();
         let now = context.now;
-        let entered =
-            self.quorum.become_follower(epoch, leader_id, endpoints, latest_voters, now)?;
+        let entered = quorum.become_follower(epoch, leader_id, endpoints, latest_voters, now)?;
         self.on_transition(entered, context);
         self.notify_leader_change();
         self.connections.reset_all();

@@ -9,7 +9,7 @@ use crate::error_code::ErrorCode;
 use crate::kraft::effect::{ReadRecords, ReplicaEffect, Reply};
 use crate::kraft::epoch::EpochState;
 use crate::kraft::leader::{DescribeVersion, Leader, QuorumDescription, ReplicaState};
-use crate::kraft::log::{LogPosition, LogVoters, OffsetAndEpoch};
+use crate::kraft::log::{LogPosition, OffsetAndEpoch};
 use crate::kraft::message::{
     Answer, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchRecordsRequest, FetchedRecords,
     KnownHighWatermark, Request, RequestHeader,
@@ -259,8 +259,8 @@ impl Replica {
     /// Transitions to leader after a won election, and queues the epoch's first control records.
     pub(super) fn become_leader(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let end_offset = self.log.end_offset();
-        let latest_voters = LogVoters::from(&self.control_log);
-        let entered = self.quorum.become_leader(end_offset, latest_voters, context.now)?;
+        let (quorum, latest_voters) = self.prepare_transition();
+        let entered = quorum.become_leader(end_offset, latest_voters, context.now)?;
         let EpochState::Leader(leader) = self.quorum.state() else { return Ok(()) };
         let epoch = leader.epoch();
         let granting = leader.granting_voters().iter().copied();
@@ -357,9 +357,9 @@ impl Replica {
         // Fail the fetches before the transition, while this replica is still the leader: the epoch
         // has no other leader.
         self.fail_delayed_fetches(ErrorCode::NotLeaderOrFollower);
-        let latest_voters = LogVoters::from(&self.control_log);
+        let (quorum, latest_voters) = self.prepare_transition();
         let (random, now) = (&mut context.random, context.now);
-        let entered = self.quorum.become_resigned(successors, latest_voters, random, now)?;
+        let entered = quorum.become_resigned(successors, latest_voters, random, now)?;
         self.on_transition(entered, context);
         self.connections.reset_all();
         Ok(())

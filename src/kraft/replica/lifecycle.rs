@@ -270,7 +270,7 @@ impl Replica {
     /// Polls the current role. Returns the milliseconds until the next poll.
     fn poll_state(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let now = context.now;
-        let only_observes = !self.quorum.may_start_election(self.latest_voters());
+        let only_observes = self.is_observer() && !self.has_uncommitted_removal();
         match self.quorum.state() {
             EpochState::Unattached(_) if only_observes => Ok(self.fetch_from_bootstrap(context)),
             EpochState::Unattached(_) if self.shutdown.is_some() => Ok(i64::MAX),

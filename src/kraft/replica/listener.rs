@@ -96,7 +96,7 @@ impl Replica {
         // although the records could be delivered.
         let committed = self.log.high_watermark();
         let committed = (committed > self.log.start_offset()).then_some(committed);
-        if let Some(high_watermark) = self.quorum.state().high_watermark().max(committed) {
+        if let Some(high_watermark) = committed.or_else(|| self.quorum.state().high_watermark()) {
             self.deliver(high_watermark)?;
         }
         self.notify_leader_change();

@@ -380,7 +380,6 @@ impl Replica {
             return;
         }
         self.check_host_calls(now);
-        self.track_own_removal();
         let (mut context, before) = (Context { now, random }, self.progress());
         if let Err(fatal) = handler(self, &mut context) {
             error!(%fatal, "the replica stops");

@@ -233,6 +233,11 @@ impl VoterSet {
         min_common(self) + min_common(other) > common
     }
 
+    /// Whether the sets are equal. O(1) if one is a clone of the other, unlike `==`.
+    pub(in crate::kraft) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.voters, &other.voters) || self == other
+    }
+
     /// The set with this range replaced by another voter, or by none.
     fn with_range_replaced(&self, range: Range<usize>, replacement: Option<&VoterNode>) -> Self {
         let before = self.voters.get(..range.start).unwrap_or_default();
