@@ -66,7 +66,8 @@ impl DelayedFetches {
     pub(super) fn pop_oldest(&mut self) -> Option<DelayedFetch> {
         loop {
             if let (sequence, Some(fetch)) = self.fetches.pop_front()? {
-                self.deadlines.remove(&(fetch.deadline, sequence));
+                let had_deadline = self.deadlines.remove(&(fetch.deadline, sequence));
+                debug_assert!(had_deadline, "each fetch has its deadline");
                 heap::trim(&mut self.fetches);
                 return Some(fetch);
             }
@@ -75,8 +76,9 @@ impl DelayedFetches {
 
     /// Takes the fetch whose deadline was just removed. O(log n), amortized.
     fn remove(&mut self, sequence: u64) -> Option<DelayedFetch> {
-        let index = self.fetches.binary_search_by_key(&sequence, |entry| entry.0).ok()?;
-        let fetch = self.fetches.get_mut(index)?.1.take();
+        let index = self.fetches.binary_search_by_key(&sequence, |entry| entry.0).ok();
+        let fetch = index.and_then(|index| self.fetches.get_mut(index)?.1.take());
+        debug_assert!(fetch.is_some(), "each deadline has its fetch");
         if self.fetches.len() > 2 * self.len() {
             self.fetches.retain(|(_, fetch)| fetch.is_some());
             heap::trim(&mut self.fetches);

@@ -5,7 +5,7 @@ use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
 use crate::events::debug;
 use crate::kraft::effect::Reply;
-use crate::kraft::epoch::{EpochState, VoterAnswer};
+use crate::kraft::epoch::{EpochState, ReplicaRole, VoterAnswer};
 use crate::kraft::log::LogVoters;
 use crate::kraft::message::{Answer, Request, RequestHeader, VoteRequest};
 use crate::kraft::quorum::{Entered, QuorumState};
@@ -182,6 +182,8 @@ impl Replica {
     /// Sends `Vote` to each voter that has not responded yet. Returns the milliseconds until the
     /// next request may be sent.
     pub(super) fn request_votes(&mut self, context: &Context<'_>) -> i64 {
+        debug_assert!(matches!(self.role(), ReplicaRole::Prospective | ReplicaRole::Candidate));
+        debug_assert!(self.config.quorum.local_id.is_some(), "a nominee has a node id");
         let (tally, is_pre_vote) = match self.quorum.state() {
             EpochState::Prospective(state) => (state.tally(), true),
             EpochState::Candidate(state) => (state.tally(), false),

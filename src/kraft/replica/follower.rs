@@ -6,7 +6,7 @@ use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
 use crate::events::debug;
 use crate::kraft::effect::{ReplicaEffect, Reply};
-use crate::kraft::epoch::{EpochState, Follower};
+use crate::kraft::epoch::{EpochState, Follower, ReplicaRole};
 use crate::kraft::leader::end_quorum_backoff_ms;
 use crate::kraft::message::{
     AddVoterRequest, Answer, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchRecordsRequest,
@@ -213,9 +213,17 @@ impl Replica {
         }
     }
 
+    /// Like `follower_mut`, for a replica that must be a follower. A debug build asserts that it is.
+    #[track_caller]
+    pub(super) fn existing_follower_mut(&mut self) -> Option<&mut Follower> {
+        debug_assert_eq!(self.role(), ReplicaRole::Follower);
+        self.follower_mut()
+    }
+
     /// Polls a follower that may start an election. Returns the milliseconds until the next poll.
     pub(super) fn poll_voter(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let now = context.now;
+        debug_assert_eq!(self.role(), ReplicaRole::Follower);
         let EpochState::Follower(follower) = self.quorum.state() else { return Ok(i64::MAX) };
         let remaining_ms = follower.remaining_fetch_ms(now);
         if remaining_ms == 0 {
@@ -239,6 +247,7 @@ impl Replica {
     /// Sends `UpdateRaftVoter` if the leader does not have this voter's current endpoints and
     /// versions, and fetches otherwise. Returns the milliseconds until the next poll.
     fn update_voter(&mut self, context: &mut Context<'_>) -> i64 {
+        debug_assert_eq!(self.role(), ReplicaRole::Follower);
         let EpochState::Follower(follower) = self.quorum.state() else { return i64::MAX };
         let local = self.config.quorum.local_node();
         let needs_update = if self.control_log.kraft_version().is_reconfiguration_supported() {
@@ -247,7 +256,7 @@ impl Replica {
             !follower.has_updated_leader()
         };
         let Some(local) = local.filter(|_| needs_update) else {
-            if let Some(follower) = self.follower_mut() {
+            if let Some(follower) = self.existing_follower_mut() {
                 follower.restart_update_voter(context.now);
             }
             return self.fetch_from_best_node(context);
@@ -263,6 +272,7 @@ impl Replica {
 
     /// Polls a follower that is an observer. Returns the milliseconds until the next poll.
     pub(super) fn poll_observer(&mut self, context: &mut Context<'_>) -> i64 {
+        debug_assert_eq!(self.role(), ReplicaRole::Follower);
         let EpochState::Follower(follower) = self.quorum.state() else { return i64::MAX };
         let may_auto_join = self.config.can_become_voter
             && self.config.auto_join
@@ -294,7 +304,7 @@ impl Replica {
         if sent.correlation.is_none() {
             return sent.wait_ms;
         }
-        if let Some(follower) = self.follower_mut() {
+        if let Some(follower) = self.existing_follower_mut() {
             follower.restart_update_voter(context.now);
         }
         // A fetch from another node may be in flight, and time out earlier.
@@ -431,7 +441,7 @@ impl Replica {
                 self.discard_snapshot_download();
             }
         }
-        if let Some(follower) = self.follower_mut() {
+        if let Some(follower) = self.existing_follower_mut() {
             follower.fetch_succeeded(context.now);
         }
         Ok(if made_progress { Connection::Free } else { Connection::BackOff })

@@ -7,7 +7,7 @@ use super::writes::Accumulator;
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
 use crate::kraft::effect::{ReadRecords, ReplicaEffect, Reply};
-use crate::kraft::epoch::EpochState;
+use crate::kraft::epoch::{EpochState, ReplicaRole};
 use crate::kraft::leader::{DescribeVersion, Leader, QuorumDescription, ReplicaState};
 use crate::kraft::log::{LogPosition, OffsetAndEpoch};
 use crate::kraft::message::{
@@ -151,7 +151,7 @@ impl Replica {
         offset: i64,
         context: &mut Context<'_>,
     ) -> Result<(), ErrorCode> {
-        let leader = self.leader_mut().ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let leader = self.existing_leader_mut().ok_or(ErrorCode::NotLeaderOrFollower)?;
         let new_high_watermark = leader.fetched(replica, offset, context.now);
         if let Some(high_watermark) =
             new_high_watermark.map_err(|_| ErrorCode::UnknownServerError)?
@@ -261,6 +261,7 @@ impl Replica {
         let end_offset = self.log.end_offset();
         let (quorum, latest_voters) = self.prepare_transition();
         let entered = quorum.become_leader(end_offset, latest_voters, context.now)?;
+        debug_assert_eq!(self.role(), ReplicaRole::Leader);
         let EpochState::Leader(leader) = self.quorum.state() else { return Ok(()) };
         let epoch = leader.epoch();
         let granting = leader.granting_voters().iter().copied();
@@ -274,7 +275,7 @@ impl Replica {
         let mut accumulator = Accumulator::new(epoch, end_offset, &self.config);
         // If the log's offsets are exhausted, the epoch's first batch cannot be written, so resign.
         if accumulator.append_control(records).is_err()
-            && let Some(leader) = self.leader_mut()
+            && let Some(leader) = self.existing_leader_mut()
         {
             leader.request_resignation();
         }
@@ -287,7 +288,7 @@ impl Replica {
     pub(super) fn poll_leader(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let now = context.now;
         let is_shutting_down = self.shutdown.is_some();
-        let Some(leader) = self.leader_mut() else { return Ok(i64::MAX) };
+        let Some(leader) = self.existing_leader_mut() else { return Ok(i64::MAX) };
         let must_resign =
             leader.is_resignation_requested() || leader.check_quorum_remaining_ms(now) == 0;
         if is_shutting_down || must_resign {
@@ -296,7 +297,7 @@ impl Replica {
         let voter_change_wait_ms = self.poll_voter_changes(now);
         let append_wait_ms = self.append_due_batches(context)?;
         let begin_quorum_wait_ms = self.begin_quorum_epoch(context);
-        let Some(leader) = self.leader_mut() else { return Ok(0) };
+        let Some(leader) = self.existing_leader_mut() else { return Ok(0) };
         // The leader's own removal may just have been committed, which requests a resignation.
         if leader.is_resignation_requested() {
             return Ok(0);
@@ -315,7 +316,7 @@ impl Replica {
         if self.quorum.is_only_voter(self.latest_voters()) {
             return i64::MAX;
         }
-        let Some(leader) = self.leader_mut() else { return i64::MAX };
+        let Some(leader) = self.existing_leader_mut() else { return i64::MAX };
         let remaining_ms = leader.begin_quorum_remaining_ms(now);
         if remaining_ms > 0 {
             return remaining_ms;
@@ -352,6 +353,7 @@ impl Replica {
     }
 
     fn resign_leadership(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
+        debug_assert_eq!(self.role(), ReplicaRole::Leader);
         let EpochState::Leader(leader) = self.quorum.state() else { return Ok(()) };
         let successors = leader.preferred_successors();
         // Fail the fetches before the transition, while this replica is still the leader: the epoch
@@ -368,6 +370,7 @@ impl Replica {
     /// Sends `EndQuorumEpoch` to the voters that have not responded to it. Returns the milliseconds
     /// until the next poll.
     pub(super) fn poll_resigned(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
+        debug_assert_eq!(self.role(), ReplicaRole::Resigned);
         let EpochState::Resigned(state) = self.quorum.state() else { return Ok(i64::MAX) };
         let (epoch, leader_id) = (state.epoch, state.local_id);
         let remaining_ms = state.remaining_election_ms(context.now);
@@ -408,6 +411,13 @@ impl Replica {
             EpochState::Leader(leader) => Some(leader),
             _ => None,
         }
+    }
+
+    /// Like `leader_mut`, for a replica that must be the leader. A debug build asserts that it is.
+    #[track_caller]
+    pub(super) fn existing_leader_mut(&mut self) -> Option<&mut Leader> {
+        debug_assert_eq!(self.role(), ReplicaRole::Leader);
+        self.leader_mut()
     }
 
     /// Returns the `DescribeQuorum` response. `None` if this replica is not the leader: respond

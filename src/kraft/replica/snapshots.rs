@@ -79,7 +79,7 @@ impl Replica {
             .ok_or(ErrorCode::PositionOutOfRange)?;
         let max_length = u64::try_from(request.max_bytes).unwrap_or(0);
         let length = usize::try_from(remaining_bytes.min(max_length)).unwrap_or(usize::MAX);
-        if let Some(leader) = self.leader_mut() {
+        if let Some(leader) = self.existing_leader_mut() {
             leader.heard_from(request.replica, now).map_err(|_| ErrorCode::InvalidRequest)?;
         }
         Ok(ReadSnapshot { snapshot, position: request.position, length })
@@ -125,7 +125,7 @@ impl Replica {
         } else if !response.error.is_none() || !self.append_chunk(snapshot, size, position, bytes) {
             return Connection::BackOff;
         }
-        if let Some(follower) = self.follower_mut() {
+        if let Some(follower) = self.existing_follower_mut() {
             follower.fetch_succeeded(now);
         }
         Connection::Free

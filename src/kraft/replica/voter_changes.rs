@@ -196,6 +196,7 @@ impl Replica {
         now: Monotonic,
         action: impl FnOnce(&mut ChangeHandler, LeaderView<'_>, &mut ReplicaSink<'_>),
     ) {
+        debug_assert!(self.leader_state.is_some(), "the request would get no response");
         self.with_change_handler(now, |change_handler, leader, log, sink| {
             action(change_handler, LeaderView { leader, log, now }, sink);
         });
@@ -220,6 +221,7 @@ impl Replica {
         else {
             return None;
         };
+        debug_assert_eq!(quorum.state().kind(), ReplicaRole::Leader);
         let EpochState::Leader(leader) = quorum.state_mut() else { return None };
         let LeaderOnlyState { accumulator, change_handler, probe } = leader_state;
         let has_failed = false;
@@ -298,6 +300,7 @@ impl Replica {
 
     /// Drops the leader-only state, and fails the request of a change in progress.
     pub(super) fn end_leadership(&mut self, leader: &Leader, now: Monotonic) {
+        debug_assert!(self.leader_state.is_some(), "a leadership ends once");
         if let Some(LeaderOnlyState { mut accumulator, mut change_handler, mut probe }) =
             self.leader_state.take()
         {

@@ -281,6 +281,7 @@ impl Replica {
     /// Writes the batches that are due. Returns the milliseconds until the next drain.
     pub(super) fn append_due_batches(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let now = context.now;
+        debug_assert!(self.leader_state.is_some(), "only a leader appends");
         let Some(LeaderOnlyState { accumulator, .. }) = &mut self.leader_state else {
             return Ok(i64::MAX);
         };
@@ -301,7 +302,7 @@ impl Replica {
         let end_offset = self.log.end_offset();
         let voters = self.control_log.voters().clone();
         let new_high_watermark = self
-            .leader_mut()
+            .existing_leader_mut()
             .and_then(|leader| leader.appended(end_offset, &voters).ok().flatten());
         self.flush();
         if let Some(high_watermark) = new_high_watermark {

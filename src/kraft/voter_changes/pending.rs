@@ -496,6 +496,7 @@ impl ChangeHandler {
         leader: &Leader,
         sink: &mut impl EffectSink,
     ) {
+        debug_assert!(self.pending.is_some(), "no change is in progress");
         if let Some(pending) = &mut self.pending {
             pending.stage = ChangeStage::Writing(acknowledge);
         }
