@@ -35,6 +35,8 @@ pub enum ReplicaRole {
 /// The state of a replica in its epoch.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+// Each call matches on the state many times. A tag of its own is quicker to read than a niche.
+#[repr(u8)]
 pub enum EpochState {
     /// [`ReplicaRole::Unattached`]
     Unattached(Unattached),

@@ -158,7 +158,9 @@ impl Replicas {
     /// Voters that remain keep their `has_fetched` flag for check-quorum. Returns whether the set
     /// has changed.
     pub(super) fn set_voters(&mut self, voter_set: &VoterSet) -> bool {
-        if self.voter_set.is_same(voter_set) {
+        // An equal set is replaced too, so that the next comparison is O(1).
+        let previous = mem::replace(&mut self.voter_set, voter_set.clone());
+        if previous.is_same(voter_set) {
             return false;
         }
         let mut old = mem::take(&mut self.voters);
@@ -179,7 +181,6 @@ impl Replicas {
             state.endpoints = Endpoints::empty();
             self.observers.insert(state);
         }
-        self.voter_set = voter_set.clone();
         true
     }
 }
