@@ -14,6 +14,9 @@ proptest! {
 /// `AddRaftVoter` waits for an `ApiVersions` response while the clock goes back by 2^56 ms.
 #[test]
 fn pending_requests_stay_pending_when_the_clock_goes_back() {
-    let bytes = b"\x39\xf6\xca\xca\x29\xca\xca\xe3\xe6\x00\x01\x38\xff\xff\xff\x71\x71\x94\x38\xff\x94\x4a\x94\x38";
-    run_input(&[bytes, &b"\0\0\0\0\x94\x38\xff\xff\xff"[..]].concat());
+    let config: &[u8] = b"\x39\0\0\0\xf6\xca\0\0\0\0\0\xca\x29\xca\xca\xe3\xe6";
+    let only_voter = b"\x00\x01\x38\xff\xff\0";
+    let commit = b"\xff\x71\x71";
+    let add_voter = b"\x94\0\x38\xff\x94\x4a\x94\x38\0\0\0\0\0";
+    run_input(&[config, only_voter, commit, add_voter, b"\x38\xff\xff\xff"].concat());
 }

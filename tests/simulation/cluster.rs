@@ -6,7 +6,7 @@ use crate::event::{Event, EventQueue};
 use crate::in_flight::InFlightRequests;
 use crate::injected_bug::InjectedBug;
 use crate::lasting_faults::LastingFaults;
-use crate::node::{Node, Release, StateMachine, config, key, static_voter, voter};
+use crate::node::{Node, Release, StateMachine, config, key, static_voter, vary, voter};
 use crate::replica_invariants::{InputKind, check_log_matches_disk};
 use crate::rng::Rng;
 use crate::safety::SafetyChecker;
@@ -82,7 +82,12 @@ impl Cluster {
     pub(crate) fn new(seed: u64, bug: Option<InjectedBug>, is_traced: bool) -> Self {
         let mut rng = Rng::new(seed);
         let scenario_config = ScenarioConfig::new(&mut rng);
-        Self::with_config(scenario_config, rng, bug, is_traced)
+        let mut cluster = Self::with_config(scenario_config, rng, bug, is_traced);
+        // An injected bug has a known seed that finds it, and other timeouts would change that run.
+        if bug.is_none() && seed % 2 == 1 {
+            cluster.nodes.iter_mut().for_each(|node| vary(&mut node.config, &mut cluster.rng));
+        }
+        cluster
     }
 
     pub(crate) fn with_config(

@@ -2,6 +2,7 @@
 
 use crate::disk::Disk;
 use crate::in_flight::InFlightRequests;
+use crate::rng::Rng;
 use crate::transitions::State;
 use kafka_coordination::Monotonic;
 use kafka_coordination::RequestId;
@@ -170,6 +171,17 @@ pub(crate) fn config(index: usize, nodes: usize, listeners: usize) -> ReplicaCon
     config.request_timeout_ms = 1_500;
     config.fetch_snapshot_max_bytes = 1_000;
     config
+}
+
+/// Gives a node timeouts and limits of its own, as during a rolling change of the config.
+pub(crate) fn vary(config: &mut ReplicaConfig, rng: &mut Rng) {
+    config.quorum.election_timeout_ms = 600 + rng.below_u32(600);
+    config.quorum.fetch_timeout_ms = 1_500 + rng.below_u32(1_000);
+    config.request_timeout_ms = 1_000 + rng.below_u32(1_000);
+    config.fetch_max_wait_ms = 200 + rng.below_u32(500);
+    config.election_backoff_max_ms = 300 + rng.below_u32(1_000);
+    config.retry_backoff_ms = 5 + rng.below_u32(40);
+    config.fetch_snapshot_max_bytes = 500 << rng.below(4);
 }
 
 impl Node {

@@ -38,8 +38,11 @@ impl Epoch {
     fn start(epoch: i32, log: &ControlLog, choices: &mut Choices, now: Monotonic) -> Self {
         let entries = log.voters().iter().as_slice();
         let entry = choices.mostly(&entries[0], 3, &[&entries[entries.len() - 1]]);
-        let local =
+        let mut local =
             if entry.key.directory_id.is_some() { entry.clone() } else { voter(entry.key.id) };
+        // The leader's config need not match its entry.
+        let moved = ["ANOTHER".into(), listener()].map(|it| Endpoint::new(it, "moved", 1));
+        local.endpoints = choices.mostly(local.endpoints, 3, &[Endpoints::new(moved)]);
         let election = Election {
             local,
             epoch,

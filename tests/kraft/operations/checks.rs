@@ -37,10 +37,12 @@ impl Host<'_> {
                 self.disk.election = Some(persist.election);
             }
             ReplicaEffect::Send { correlation, to, request } => {
+                self.check_request_sources(&to, &request);
                 self.send(correlation, &to, request);
             }
             ReplicaEffect::Reply { request, reply } => {
-                assert!(self.pending_requests.remove(&request), "{request:?} has two responses");
+                let received = self.pending_requests.remove(&request);
+                self.check_reply_sources(&received.expect("a request has one response"), &reply);
                 self.check_reply(&reply);
                 self.check_response(reply);
             }
@@ -88,12 +90,12 @@ impl Host<'_> {
                 self.next_delivery_offset = Some(id.offset);
                 self.completions.push_back(Completion::Applied(id.offset));
             }
-            ReplicaEffect::LeaderChanged { epoch, .. } => {
+            ReplicaEffect::LeaderChanged { leader_id, epoch } => {
                 assert!(
-                    epoch >= self.notified_epoch,
+                    epoch >= self.notified.1,
                     "the state machine is notified of an earlier epoch"
                 );
-                self.notified_epoch = epoch;
+                self.notified = (leader_id, epoch);
             }
             ReplicaEffect::ShutdownCompleted { .. } => self.is_stopped = true,
             _ => {}
@@ -195,6 +197,10 @@ impl Host<'_> {
         match state {
             EpochState::Follower(follower) => {
                 assert!(!follower.leader_endpoints().is_empty(), "no leader endpoints");
+                let is_new = (after.epoch, after.leader_id) != (before.epoch, before.leader_id);
+                if is_new && !self.offered_endpoints.is_empty() {
+                    assert_eq!(follower.leader_endpoints(), &self.offered_endpoints);
+                }
                 assert_ne!(
                     Some(follower.leader_id()),
                     self.config.quorum.local_id,
@@ -267,6 +273,29 @@ impl Host<'_> {
                 _ => panic!("{effect:?} has no completion"),
             };
             assert!(self.completions.contains(&completion), "it waits for {effect:?} in vain");
+        }
+    }
+
+    /// Checks, after `handle_timeout`, that the replica owes nothing, whatever has failed before.
+    pub(super) fn check_nothing_is_overdue(&self) {
+        let (replica, log) = (&self.replica, self.replica.log());
+        if self.has_clock_jumped || self.is_stopped || replica.fatal().is_some() {
+            return;
+        }
+        for received in self.pending_requests.values() {
+            assert!(received.deadline > self.now, "no response to {received:?}");
+        }
+        if let Some((epoch, offset, Some(deadline))) = self.last_append
+            && (replica.role(), replica.epoch()) == (ReplicaRole::Leader, epoch)
+        {
+            assert!(deadline > self.now || offset < log.end_offset(), "{offset} is not written");
+        }
+        if self.completions.is_empty() && log.high_watermark() > log.start_offset() {
+            // After a restart, a loaded snapshot may be ahead of the high watermark.
+            assert!(self.next_delivery_offset >= Some(log.high_watermark()), "it is not delivered");
+        }
+        if !matches!(replica.role(), ReplicaRole::Leader | ReplicaRole::Resigned) {
+            assert_eq!(self.notified, (replica.leader_id(), replica.epoch()), "it is not notified");
         }
     }
 

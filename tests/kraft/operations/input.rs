@@ -1,6 +1,6 @@
 //! Generates arbitrary values from the fuzz input bytes.
 
-use super::LISTENER;
+use super::{LISTENER, OTHER_LISTENER};
 use kafka_coordination::kraft::log::{ControlRecord, LeaderChange};
 use kafka_coordination::kraft::voters::{
     DirectoryId, Endpoint, Endpoints, KRaftVersion, ReplicaKey, SupportedVersions, VoterNode,
@@ -26,6 +26,10 @@ impl Input<'_> {
     /// Returns an index below `bound`, which must be small.
     pub(super) fn below(&mut self, bound: usize) -> usize {
         usize::from(self.byte()) % bound.max(1)
+    }
+
+    pub(super) fn pick<T: Copy>(&mut self, values: &[T]) -> T {
+        values[self.below(values.len())]
     }
 
     /// Returns `true` for about one input byte in 17.
@@ -75,19 +79,25 @@ impl Input<'_> {
         if self.one_in_17() {
             return Endpoints::empty();
         }
-        let other = Endpoint::new("OTHER", "h", 9);
+        let other = Endpoint::new(OTHER_LISTENER, format!("a{id}"), 9);
         let controller = Endpoint::new(LISTENER, format!("h{id}"), 9_000);
         match self.byte() {
-            0..200 => Endpoints::new([controller]),
-            200..230 => Endpoints::new([controller, other]),
+            0..130 => Endpoints::new([controller]),
+            port @ 130..160 => Endpoints::new([Endpoint::new(LISTENER, "moved", port.into())]),
+            160..230 => Endpoints::new([controller, other]),
             _ => Endpoints::new([other]),
         }
+    }
+
+    pub(super) fn supported_versions(&mut self) -> SupportedVersions {
+        let (min, max) = self.pick(&[(0, 1), (0, 1), (0, 1), (0, 1), (1, 1), (0, 2)]);
+        SupportedVersions::new(min, max).expect("a range")
     }
 
     pub(super) fn voter(&mut self, id: i32) -> VoterNode {
         let key = ReplicaKey { id, directory_id: self.directory_id(id) };
         let endpoints = self.endpoints(id);
-        VoterNode { key, endpoints, supported_versions: SupportedVersions::ALL }
+        VoterNode { key, endpoints, supported_versions: self.supported_versions() }
     }
 
     pub(super) fn voters(&mut self) -> VoterSet {

@@ -1,33 +1,34 @@
 //! Generates arbitrary requests and responses of peers, and passes them to the replica.
 
 use super::values::snapshot_size;
-use super::{Host, LISTENER};
+use super::{Host, LISTENER, SentRequest};
 use bytes::Bytes;
+use kafka_coordination::ErrorCode;
+use kafka_coordination::kraft::ReplicaRole;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
 use kafka_coordination::kraft::message::{
     Answer, BatchContent, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchRecordsRequest,
     FetchSnapshotRequest, FetchedRecords, FetchedSnapshot, KnownHighWatermark, LogBatch, Node,
     PartitionAnswer, Request, RequestHeader, Response, VoteRequest,
 };
-use kafka_coordination::kraft::voters::{ListenerName, SupportedVersions};
-use kafka_coordination::{ErrorCode, RequestId};
+use kafka_coordination::kraft::voters::{Endpoint, Endpoints};
 
 /// The highest version of any request between replicas.
 const LATEST_VERSION: i16 = 18;
 
 impl Host<'_> {
     pub(super) fn receive_request(&mut self) {
-        let id = self.new_request_id();
         let header = RequestHeader {
             cluster_id: if self.input.one_in_17() { Some("other") } else { Some("cluster") },
             is_metadata_partition: !self.input.one_in_17(),
             version: i16::from(self.input.byte() % 64).min(LATEST_VERSION + 1),
-            listener: ListenerName::new(if self.input.one_in_17() { "X" } else { LISTENER }),
+            listener: self.arbitrary_listener(),
         };
         let (sender, receiver, epoch) =
             (self.input.replica_key(), self.input.replica_key(), self.arbitrary_epoch());
         let voter = self.input.one_in_17().then_some(receiver);
         let leader_endpoints = self.input.endpoints(sender.id);
+        self.offered_endpoints = leader_endpoints.clone();
         let request = match self.input.below(6) {
             0 | 1 => {
                 let (log_end, is_pre_vote) = (self.arbitrary_log_end(), self.input.boolean());
@@ -39,8 +40,10 @@ impl Host<'_> {
                 Request::BeginQuorumEpoch(request)
             }
             3 => {
+                // In a long list, each position has the backoff 0.
+                let max_count = if self.input.one_in_6() { 256 } else { 4 };
                 let preferred_candidates =
-                    (0..self.input.byte()).map(|_| self.input.replica_key()).collect();
+                    (0..self.input.below(max_count)).map(|_| self.input.replica_key()).collect();
                 Request::EndQuorumEpoch(EndQuorumEpochRequest {
                     leader_id: sender.id,
                     epoch,
@@ -70,10 +73,50 @@ impl Host<'_> {
                 max_bytes: self.input.i32_near(10),
             }),
         };
-        self.pass_request(id, &header, &request);
+        self.pass_request(&header, &request);
     }
 
-    fn pass_request(&mut self, id: RequestId, header: &RequestHeader<'_>, request: &Request) {
+    /// Acts as healthy peers, since arbitrary ones seldom let a leader commit: the voters elect the
+    /// replica, and fetch its whole log.
+    pub(super) fn support_leadership(&mut self) {
+        for _ in 0..4 {
+            if self.replica.role() != ReplicaRole::Leader {
+                self.now = self.now.max(self.replica.next_deadline().unwrap_or(self.now));
+            }
+            self.tick();
+            let is_vote = |it: &mut SentRequest| matches!(it.1, Request::Vote(_));
+            for (correlation, ..) in self.sent.extract_if(.., is_vote).collect::<Vec<_>>() {
+                let (error, epoch) = (ErrorCode::None, self.replica.epoch());
+                let partition = Some(PartitionAnswer { error, leader_id: None, epoch, body: true });
+                let response = Response::Vote(Answer { error, partition, nodes: Vec::new() });
+                self.replica.handle_response(correlation, response, &mut self.input, self.now);
+                self.execute_effects();
+            }
+            self.complete_operation();
+            self.execute_effects();
+            self.check();
+        }
+        for replica in self.replica.control_log().voters().clone().keys() {
+            let (cluster_id, version) = (None, LATEST_VERSION);
+            let listener = self.arbitrary_listener();
+            let header =
+                RequestHeader { cluster_id, is_metadata_partition: true, version, listener };
+            let request = Request::Fetch(FetchRecordsRequest {
+                replica,
+                leader_epoch: self.replica.epoch(),
+                log_end: self.replica.log().end(),
+                max_wait_ms: 400,
+                max_bytes: 5,
+                high_watermark: KnownHighWatermark::Unsupported,
+            });
+            self.pass_request(&header, &request);
+            self.execute_effects();
+        }
+    }
+
+    fn pass_request(&mut self, header: &RequestHeader<'_>, request: &Request) {
+        let id =
+            self.new_request_id(Some(request.clone()), header.version, header.listener.clone());
         let fetch_offset =
             if let Request::Fetch(fetch) = request { fetch.log_end.offset } else { 0 };
         let contains_offset =
@@ -113,8 +156,12 @@ impl Host<'_> {
             150..200 => None,
             _ => Some(self.input.node_id()),
         };
-        let node = |id| Node { id, host: "n".into(), port: 1 };
-        let nodes = leader_id.filter(|_| self.input.boolean()).map(node).into_iter().collect();
+        let other = self.input.one_in_6().then(|| Node { id: -7, host: "other".into(), port: 2 });
+        let endpoint = self.input.boolean().then(|| Endpoint::new(LISTENER, "n", 1));
+        let leader = leader_id.zip(endpoint);
+        let nodes =
+            other.into_iter().chain(leader.iter().map(|(id, it)| Node::at(*id, it))).collect();
+        self.offered_endpoints = Endpoints::new(leader.map(|(_, endpoint)| endpoint));
         let partition =
             (!self.input.one_in_17()).then_some(PartitionAnswer { error, leader_id, epoch, body });
         let error = if self.input.one_in_17() { self.input.error() } else { ErrorCode::None };
@@ -169,6 +216,7 @@ impl Host<'_> {
                 let Some(partition) = result.partition else { return };
                 let PartitionAnswer { error, leader_id, epoch, .. } = partition;
                 let leader_endpoints = self.input.endpoints(leader_id.unwrap_or(2));
+                self.offered_endpoints = leader_endpoints.clone();
                 Response::UpdateVoter { error, leader_id, epoch, leader_endpoints }
             }
             Request::AddVoter(_) | Request::RemoveVoter(_) if self.passes_values => {
@@ -178,7 +226,7 @@ impl Host<'_> {
             Request::RemoveVoter(_) => Response::RemoveVoter(self.input.error()),
             _ => Response::ApiVersions {
                 error: self.input.error(),
-                supported_versions: self.input.boolean().then_some(SupportedVersions::ALL),
+                supported_versions: self.input.boolean().then(|| self.input.supported_versions()),
             },
         };
         self.replica.handle_response(correlation, response, &mut self.input, self.now);

@@ -8,6 +8,7 @@ mod checks;
 mod disk;
 mod input;
 mod messages;
+mod sources;
 mod values;
 
 use bytes::Bytes;
@@ -20,16 +21,19 @@ use kafka_coordination::kraft::message::{
     UpdateVoter, UpdateVoterRequest,
 };
 use kafka_coordination::kraft::voters::{
-    DirectoryId, Endpoint, Endpoints, KRaftVersion, ListenerName, ReplicaKey, SupportedVersions,
-    VoterSet,
+    DirectoryId, Endpoints, KRaftVersion, ListenerName, ReplicaKey, VoterSet,
 };
 use kafka_coordination::kraft::{
-    Correlation, DescribeVersion, QuorumConfig, Replica, ReplicaConfig, ReplicaEffect, UpgradeMode,
+    Correlation, DescribeVersion, QuorumConfig, Replica, ReplicaConfig, ReplicaEffect, ReplicaRole,
+    UpgradeMode,
 };
 use kafka_coordination::{Monotonic, Timestamp};
-use std::collections::{BTreeSet, VecDeque};
+use sources::Received;
+use std::collections::{BTreeMap, VecDeque};
 
 const LISTENER: &str = "CONTROLLER";
+/// It sorts first, so the first endpoint of a node need not be the right one.
+const OTHER_LISTENER: &str = "ANOTHER";
 
 /// The number of calls at one instant after which a replica counts as busy-looping.
 const MAX_CALLS_PER_INSTANT: usize = 20;
@@ -64,19 +68,27 @@ struct Host<'a> {
     now: Monotonic,
     /// The maximum of `now` before the clock went back.
     max_time_seen: Monotonic,
+    /// Whether the clock was set to an arbitrary value. Deadlines are not checked from then on.
+    has_clock_jumped: bool,
     disk: Disk,
     completions: VecDeque<Completion>,
     sent: Vec<SentRequest>,
     /// Sent requests whose responses the replica no longer expects.
     stale_requests: Vec<SentRequest>,
     /// The received requests that have no response yet.
-    pending_requests: BTreeSet<RequestId>,
+    pending_requests: BTreeMap<RequestId, Received>,
+    /// The endpoints in the last message: those of its leader, or of its voter.
+    offered_endpoints: Endpoints,
+    /// When each epoch first rejected a fetch from a later epoch.
+    first_rejections: BTreeMap<i32, Monotonic>,
+    /// The epoch and offset of the last accepted record, and when it is due once it is scheduled.
+    last_append: Option<(i32, i64, Option<Monotonic>)>,
     next_request: u64,
     observed: ObservedState,
     /// The offset of the next record that the state machine applies.
     next_delivery_offset: Option<i64>,
     reported_high_watermark: i64,
-    notified_epoch: i32,
+    notified: (Option<i32>, i32),
     is_stopped: bool,
     /// Whether the host calls `handle_request` wherever that can express the request.
     passes_values: bool,
@@ -121,14 +133,19 @@ impl<'a> Host<'a> {
         let quorum = QuorumConfig {
             local_id: (!input.one_in_17()).then_some(1),
             local_directory_id: key.directory_id.expect("has a directory id"),
-            local_endpoints: Endpoints::new([Endpoint::new(LISTENER, "h1", 9_000)]),
-            supported_versions: SupportedVersions::ALL,
+            local_endpoints: input.endpoints(1),
+            supported_versions: input.supported_versions(),
             election_timeout_ms: [1_000, 1, 0, 50][input.below(4)],
             fetch_timeout_ms: [2_000, 1, 0, 100][input.below(4)],
         };
         let mut config = ReplicaConfig::new(quorum, "cluster", ListenerName::new(LISTENER));
-        config.bootstrap =
-            (1..4).map(|id| Node { id: -1 - id, host: "b".into(), port: 9 }).collect();
+        let server = |port: u16| Node { id: -1 - i32::from(port), host: "b".into(), port };
+        config.bootstrap = (1..4).map(server).collect();
+        config.request_timeout_ms = input.pick(&[2_000, 700, 30_000, 0]);
+        config.election_backoff_max_ms = input.pick(&[1_000, 8, 5_000]);
+        config.fetch_max_wait_ms = input.pick(&[500, 30, 9_000]);
+        config.fetch_max_bytes = input.pick(&[1 << 20, 3]);
+        config.fetch_snapshot_max_bytes = input.pick(&[1 << 20, 2]);
         config.append_linger_ms = [0, 10][input.below(2)];
         config.auto_join = input.boolean();
         config.can_become_voter = !input.one_in_6();
@@ -159,15 +176,19 @@ impl<'a> Host<'a> {
             replica,
             now,
             max_time_seen: now,
+            has_clock_jumped: false,
             disk,
             completions: VecDeque::new(),
             sent: Vec::new(),
             stale_requests: Vec::new(),
-            pending_requests: BTreeSet::new(),
+            pending_requests: BTreeMap::new(),
+            offered_endpoints: Endpoints::empty(),
+            first_rejections: BTreeMap::new(),
+            last_append: None,
             next_request: 0,
             next_delivery_offset: None,
             reported_high_watermark: 0,
-            notified_epoch: 0,
+            notified: (None, 0),
             is_stopped: false,
             passes_values,
             effects: Vec::new(),
@@ -184,9 +205,25 @@ impl<'a> Host<'a> {
         OffsetAndEpoch::new(self.input.value_near(end.offset), self.input.i32_near(end.epoch))
     }
 
-    fn new_request_id(&mut self) -> RequestId {
+    fn arbitrary_listener(&mut self) -> ListenerName {
+        ListenerName::new(self.input.pick(&[LISTENER, LISTENER, OTHER_LISTENER]))
+    }
+
+    /// Records a peer's request, which is `None` for a voter change.
+    fn new_request_id(
+        &mut self,
+        request: Option<Request>,
+        version: i16,
+        listener: ListenerName,
+    ) -> RequestId {
+        let deadline = self.now.saturating_add(match &request {
+            Some(Request::Fetch(fetch)) => fetch.max_wait_ms.into(),
+            Some(_) => 0,
+            None => self.config.request_timeout_ms.into(),
+        });
         self.next_request += 1;
-        self.pending_requests.insert(RequestId(self.next_request));
+        let received = Received { request, version, listener, deadline };
+        self.pending_requests.insert(RequestId(self.next_request), received);
         RequestId(self.next_request)
     }
 
@@ -195,17 +232,21 @@ impl<'a> Host<'a> {
             0..6 => self.receive_request(),
             6..14 => self.respond(),
             14..18 => self.complete_operation(),
-            18..20 => self.append(),
+            18..20 => (0..=self.input.below(3)).for_each(|_| self.append()),
             20 => self.change_voters(),
             21 => self.admin_operation(),
             22 => self.snapshot(),
             23 if self.input.one_in_17() => self.crash(),
             24 if self.input.one_in_17() => {
+                self.has_clock_jumped = true;
                 self.max_time_seen = self.max_time_seen.max(self.now);
                 self.now = Monotonic::from_millis(self.input.value_near(self.now.as_millis()));
                 self.replica.handle_timeout(&mut self.input, self.now);
             }
+            25 => self.support_leadership(),
             26 if self.input.one_in_6() => self.receive_api_versions(),
+            27..29 if self.replica.role() == ReplicaRole::Leader => self.change_voters(),
+            29..31 if self.replica.role() == ReplicaRole::Leader => self.receive_request(),
             _ => self.advance_time(),
         }
     }
@@ -245,6 +286,7 @@ impl<'a> Host<'a> {
                 .iter()
                 .any(|completion| !matches!(completion, Completion::Applied(_)));
         assert!(may_idle || self.replica.next_deadline().is_some(), "no deadline: {state:?}");
+        self.check_nothing_is_overdue();
     }
 
     /// Completes the oldest operation that the replica waits for.
@@ -278,26 +320,34 @@ impl<'a> Host<'a> {
     pub(super) fn append(&mut self) {
         let epoch = self.arbitrary_epoch();
         let records = (0..self.input.below(4)).map(|_| Bytes::from(vec![1; self.input.below(90)]));
-        let _rejected = self.replica.prepare_append(epoch, records.collect(), self.now);
-        if self.input.boolean() {
-            let _rejected = self.replica.schedule_append(self.now);
+        if let Ok(offset) = self.replica.prepare_append(epoch, records.collect(), self.now) {
+            self.last_append = Some((epoch, offset, None));
+        }
+        if self.input.boolean()
+            && self.replica.schedule_append(self.now).is_ok()
+            && let Some((.., deadline)) = &mut self.last_append
+        {
+            deadline.get_or_insert(self.now.saturating_add(self.config.append_linger_ms.into()));
         }
     }
 
     pub(super) fn change_voters(&mut self) {
-        let (id, voter) = (self.new_request_id(), self.input.replica_key());
+        let (listener, voter) = (self.arbitrary_listener(), self.input.replica_key());
+        let id = self.new_request_id(None, 0, listener.clone());
         let cluster_id = (!self.input.one_in_17()).then_some("cluster");
         let endpoints = self.input.endpoints(voter.id);
-        let (leader_epoch, listener) = (self.arbitrary_epoch(), ListenerName::new(LISTENER));
+        self.offered_endpoints = endpoints.clone();
+        let leader_epoch = self.arbitrary_epoch();
         let acknowledge =
             if self.input.boolean() { Acknowledge::Appended } else { Acknowledge::Committed };
-        let (which, min_version) = (self.input.below(3), i16::from(self.input.one_in_17()));
+        let (which, supported_versions) = (self.input.below(3), self.input.supported_versions());
         if let Some(cluster_id) = cluster_id.filter(|_| self.passes_values)
             && (which != 0 || acknowledge == Acknowledge::Appended)
+            && listener == self.config.listener
         {
-            let supported_versions = SupportedVersions::new(min_version, 1).expect("a range");
             let request = match which {
-                0 => Request::AddVoter(AddVoterRequest { timeout_ms: 1_000, voter, endpoints }),
+                // The leader applies its own timeout.
+                0 => Request::AddVoter(AddVoterRequest { timeout_ms: 1, voter, endpoints }),
                 1 => Request::RemoveVoter(voter),
                 _ => Request::UpdateVoter(UpdateVoterRequest {
                     leader_epoch,
@@ -319,14 +369,13 @@ impl<'a> Host<'a> {
                 self.replica.handle_remove_voter(id, &request, random, now);
             }
             _ => {
-                let max_version = 1;
                 let request = UpdateVoter {
                     cluster_id,
                     leader_epoch,
                     voter,
                     endpoints,
-                    min_version,
-                    max_version,
+                    min_version: supported_versions.min(),
+                    max_version: supported_versions.max(),
                     listener,
                 };
                 self.replica.handle_update_voter(id, &request, random, now);
@@ -395,8 +444,8 @@ impl<'a> Host<'a> {
             }
         }
         self.pending_requests.clear();
-        (self.next_delivery_offset, self.reported_high_watermark, self.notified_epoch) =
-            (None, 0, 0);
+        (self.next_delivery_offset, self.reported_high_watermark, self.notified) =
+            (None, 0, (None, 0));
         let before = std::mem::replace(&mut self.observed, observe(&self.replica));
         assert!(self.observed.epoch >= before.epoch, "the epoch went back");
         if self.observed.epoch == before.epoch && self.observed.leader_id.is_none() {

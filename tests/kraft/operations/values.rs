@@ -25,7 +25,9 @@ impl Host<'_> {
 
     /// Only `handle_request` takes this request.
     pub(super) fn receive_api_versions(&mut self) {
-        let (request, is_same_cluster) = (self.new_request_id(), !self.input.one_in_6());
+        let request =
+            self.new_request_id(Some(Request::ApiVersions), 0, self.config.listener.clone());
+        let is_same_cluster = !self.input.one_in_6();
         let cluster_id = if is_same_cluster { "cluster" } else { "other" };
         let effects_before = self.effects.len();
         self.pass_value(request, cluster_id, &Request::ApiVersions);
