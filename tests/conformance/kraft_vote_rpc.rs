@@ -371,7 +371,10 @@ impl ExpectedState {
 /// this cuts one short, and adds the step in which Kafka becomes unattached without a timeout.
 #[test]
 fn a_vector_diverges_where_a_replica_acts_on_its_uncommitted_removal() {
-    let vectors = include_str!("../golden/kraft_vote_rpc/handmade.jsonl");
+    let vectors = include_str!(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/golden/kraft_vote_rpc/handmade.jsonl"
+    ));
     let line = vectors.lines().find(|line| line.contains("remove voter: the leader itself"));
     let mut scenario: Value = serde_json::from_str(line.unwrap()).unwrap();
     let steps = scenario["ops"].as_array_mut().unwrap();
