@@ -361,6 +361,19 @@ fn a_later_voters_record_does_not_show_that_a_removal_is_committed() {
     assert_eq!(host.replica.role(), Prospective);
 }
 
+/// After a restart, the replica does not know that even its addition is committed.
+#[test]
+fn a_replica_that_was_added_and_removed_since_its_snapshot_starts_elections() {
+    let mut config = config();
+    config.quorum.local_id = Some(5);
+    config.quorum.local_directory_id = key(5).directory_id.unwrap();
+    for (first, role) in [([1, 2, 3, 4, 5], Prospective), ([1, 2, 3, 4, 6], Follower)] {
+        let mut host = restarted_with(config.clone(), &[voters(&first), voters(&[1, 2, 3, 4])]);
+        host.advance(2_000);
+        assert_eq!(host.replica.role(), role);
+    }
+}
+
 #[test]
 fn later_epochs_do_not_postpone_the_election_of_a_removed_replica() {
     let mut host = restarted_with(config(), &[voters(&[2, 3, 4])]);
