@@ -374,6 +374,17 @@ fn a_replica_that_was_added_and_removed_since_its_snapshot_starts_elections() {
     }
 }
 
+/// It would lose each election at once, and follow its leader again, in a busy loop.
+#[test]
+fn a_replica_whose_latest_voters_are_empty_starts_no_election() {
+    let mut config = config();
+    config.quorum.fetch_timeout_ms = 0;
+    let mut host = restarted_with(config, &[voters(&[])]);
+    host.begin_quorum_epoch(2, 5);
+    host.tick();
+    assert!(matches!(host.take_only_request(), (.., Request::Fetch(_))));
+}
+
 #[test]
 fn later_epochs_do_not_postpone_the_election_of_a_removed_replica() {
     let mut host = restarted_with(config(), &[voters(&[2, 3, 4])]);

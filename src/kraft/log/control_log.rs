@@ -321,7 +321,9 @@ impl ControlLog {
         {
             return false;
         }
-        self.voters.since(committed_offset).any(|voters| voters.is_voter(replica))
+        // No election can be won without voters.
+        !self.voters().is_empty()
+            && self.voters.since(committed_offset).any(|voters| voters.is_voter(replica))
     }
 
     /// Whether unread records were deleted from the log, and must be loaded from the snapshot.
