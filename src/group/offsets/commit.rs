@@ -370,23 +370,29 @@ mod tests {
             let (topic_id, partition) = (TopicId::ZERO, *partition);
             OffsetToCommit { topic, topic_id, partition, offset: 1, leader_epoch: None, metadata }
         });
-        commit_offsets(store, (group_id, retention_ms), offsets, producer)
+        commit_offsets(store, &request(group_id, retention_ms, offsets), producer)
+    }
+
+    const fn request<'a>(
+        group_id: &'a str,
+        retention_ms: Option<i64>,
+        offsets: &'a [OffsetToCommit<'a>],
+    ) -> CommitOffsets<'a> {
+        let caller = Caller { version: 4, member_id: "", instance_id: None, epoch: -1 };
+        CommitOffsets { group_id, caller, retention_ms, offsets }
     }
 
     fn commit_offsets(
         store: &mut OffsetStore,
-        (group_id, retention_ms): (&str, Option<i64>),
-        offsets: &[OffsetToCommit<'_>],
+        commit: &CommitOffsets<'_>,
         producer: Option<Producer>,
     ) -> (Usage, usize) {
-        let caller = Caller { version: 4, member_id: "", instance_id: None, epoch: -1 };
-        let commit = CommitOffsets { group_id, caller, retention_ms, offsets };
         let (used, time) = (Usage::NONE, Timestamp::default());
         let quota = Quota { limits: Limits::default(), used, pending_bytes: 0, loaded: used };
         let context = CommitContext { producer, time, quota, new_group_bytes: 0 };
-        let (group, mut records) = (store.find_group(group_id.into()), Records::default());
-        let charge = store.added_usage(&commit, group, producer.is_some());
-        store.commit(&commit, None, &context, &mut records).unwrap();
+        let (group, mut records) = (store.find_group(commit.group_id.into()), Records::default());
+        let charge = store.added_usage(commit, group, producer.is_some());
+        store.commit(commit, None, &context, &mut records).unwrap();
         store.clear_undo_log();
         (charge, records.iter().map(|(key, value)| key.len() + value.unwrap().len()).sum())
     }
@@ -445,11 +451,10 @@ mod tests {
             for (group, kind, offsets) in commits {
                 let (group_id, offsets) = (["g", "h"][group], &offsets.concat());
                 let (producer, retention_ms) = ((kind == 0).then_some(PRODUCER), (kind == 1).then_some(5));
-                commit_offsets(store, (group_id, None), &[], None);
-                let caller = Caller { version: 4, member_id: "", instance_id: None, epoch: -1 };
-                let commit = CommitOffsets { group_id, caller, retention_ms, offsets };
+                commit_offsets(store, &request(group_id, None, &[]), None);
+                let commit = request(group_id, retention_ms, offsets);
                 let (before, fast) = (store.usage(), store.added_usage(&commit, None, kind == 0));
-                let (exact, _) = commit_offsets(store, (group_id, retention_ms), offsets, producer);
+                let (exact, _) = commit_offsets(store, &commit, producer);
                 let used = store.usage();
                 for charged in [before + fast, before + exact] {
                     prop_assert!(charged.bytes >= used.bytes, "{charged:?} {used:?}");
