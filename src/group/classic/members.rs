@@ -128,6 +128,14 @@ impl Named for MemberSlot {
     }
 }
 
+impl MemberSlot {
+    /// The member of an id that must not be pending. A debug build asserts that.
+    fn member_mut(&mut self) -> Option<&mut Member> {
+        debug_assert!(self.member.is_some(), "the member id {} is pending", self.id);
+        self.member.as_deref_mut()
+    }
+}
+
 /// An intrusive doubly linked list of slots, in insertion order.
 #[derive(Clone, Copy, Debug, Default)]
 struct SlotList {
@@ -259,12 +267,18 @@ impl Members {
         self.slots.get_mut(key)
     }
 
+    /// Like `slot_mut`, for a key that must be in use. A debug build asserts that it is.
+    pub(super) fn existing_slot_mut(&mut self, key: MemberKey) -> Option<&mut MemberSlot> {
+        self.slots.existing_mut(key)
+    }
+
     pub(in crate::group) fn member(&self, key: MemberKey) -> Option<&Member> {
         self.slots.get(key)?.member.as_deref()
     }
 
+    /// Borrows a member that must exist. A debug build asserts that it does.
     pub(in crate::group) fn member_mut(&mut self, key: MemberKey) -> Option<&mut Member> {
-        self.slots.get_mut(key)?.member.as_deref_mut()
+        self.slots.existing_mut(key)?.member_mut()
     }
 
     /// The member that joined first.
@@ -426,7 +440,7 @@ impl Members {
         awaiting: Awaiting,
     ) -> Option<Awaiting> {
         self.set_timeouts(key, (join.session_timeout_ms, join.rebalance_timeout()));
-        let member = self.slots.get_mut(key)?.member.as_deref_mut()?;
+        let member = self.slots.existing_mut(key)?.member_mut()?;
         (member.synced_assignment, member.is_inherited) = (None, false);
         if !member.has_same_protocols(join.protocols) {
             self.bytes -= member.metadata_bytes();
@@ -442,7 +456,7 @@ impl Members {
     /// Deviation: Kafka restores them unconditionally, which can leave no common protocol.
     pub(in crate::group) fn restore_protocols(&mut self, key: MemberKey, old: Vec<Protocol>) {
         let others = self.len().saturating_sub(1);
-        if let Some(MemberSlot { member: Some(member), .. }) = self.slots.get_mut(key) {
+        if let Some(member) = self.slots.existing_mut(key).and_then(MemberSlot::member_mut) {
             self.protocols.remove(&member.protocols);
             if old.iter().any(|protocol| self.protocols.is_supported_by(&protocol.name, others)) {
                 self.bytes -= member.metadata_bytes();
@@ -458,13 +472,13 @@ impl Members {
         key: MemberKey,
         (session_timeout_ms, rebalance_timeout_ms): (i32, i32),
     ) {
-        if let Some(slot) = self.slots.get_mut(key)
-            && let Some(member) = &mut slot.member
+        if let Some(slot) = self.slots.existing_mut(key)
+            && let Some(member) = slot.member_mut()
         {
             self.rebalance_timeouts.add(rebalance_timeout_ms);
             self.rebalance_timeouts.remove(&member.rebalance_timeout_ms);
-            (slot.session_timeout_ms, member.rebalance_timeout_ms) =
-                (session_timeout_ms, rebalance_timeout_ms);
+            member.rebalance_timeout_ms = rebalance_timeout_ms;
+            slot.session_timeout_ms = session_timeout_ms;
         }
     }
 
@@ -484,8 +498,7 @@ impl Members {
         key: MemberKey,
         join: Option<Awaiting>,
     ) -> Option<Awaiting> {
-        let member = self.slots.get_mut(key)?.member.as_deref_mut()?;
-        let old = core::mem::replace(&mut member.join, join);
+        let old = core::mem::replace(&mut self.member_mut(key)?.join, join);
         self.awaiting_join += usize::from(join.is_some());
         self.awaiting_join -= usize::from(old.is_some());
         old
@@ -502,7 +515,7 @@ impl Members {
 
     /// Sets whether a member has yet to send the `SyncGroup` of this generation.
     pub(in crate::group) fn set_sync_pending(&mut self, key: MemberKey, is_sync_pending: bool) {
-        if let Some(MemberSlot { member: Some(member), .. }) = self.slots.get_mut(key) {
+        if let Some(member) = self.slots.existing_mut(key).and_then(MemberSlot::member_mut) {
             self.pending_syncs += usize::from(is_sync_pending);
             self.pending_syncs -= usize::from(member.is_sync_pending);
             member.is_sync_pending = is_sync_pending;

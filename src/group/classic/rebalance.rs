@@ -296,7 +296,7 @@ impl ClassicGroupMut<'_> {
         key: MemberKey,
         reason: &'static str,
     ) -> Option<RemovedMember> {
-        let id = self.group.members.slot(key)?.id.clone();
+        let id = self.group.members.existing_slot_mut(key)?.id.clone();
         self.cancel_session_timer(key);
         let member = self.group.members.remove(key)?;
         info!(group = self.id, member = &*id, reason, "removed a member");

@@ -114,7 +114,8 @@ impl ClassicGroupMut<'_> {
     fn write_assignments(&mut self, sync: &SyncGroup<'_>) -> ClassicEvent {
         for assigned in sync.assignments {
             let members = &mut self.group.members;
-            let key = members.find(assigned.member_id);
+            // The leader may name any id, also a pending one.
+            let key = members.find(assigned.member_id).filter(|&key| members.member(key).is_some());
             if let Some(member) = key.and_then(|key| members.member_mut(key)) {
                 // Copy: a slice would keep the whole request buffer alive.
                 member.next_assignment = if member.assignment == assigned.assignment {
@@ -154,9 +155,7 @@ impl ClassicGroupMut<'_> {
         }
         self.group.is_writing_assignments = false;
         self.each_member(|handle, key| {
-            let Some(member) = handle.group.members.member_mut(key) else {
-                return debug_assert!(false, "`each_member` visits only members");
-            };
+            let Some(member) = handle.group.members.member_mut(key) else { return };
             member.assignment = core::mem::take(&mut member.next_assignment);
             let Some(awaiting) = member.sync.take() else { return };
             handle.send_assignment(key, awaiting);

@@ -27,7 +27,7 @@ impl ClassicGroupMut<'_> {
     pub(super) fn set_session_timer(&mut self, key: MemberKey, ms: i32) {
         let timer = session_timer(self.identity.key, key);
         let at = self.now.saturating_add(ms.into());
-        if let Some(slot) = self.group.members.slot_mut(key) {
+        if let Some(slot) = self.group.members.existing_slot_mut(key) {
             self.runtime.timers().set(&mut slot.session, timer, at);
         }
     }
@@ -35,8 +35,9 @@ impl ClassicGroupMut<'_> {
     /// Restarts a member's session timeout.
     #[inline]
     pub(in crate::group) fn renew_session(&mut self, key: MemberKey) {
-        if let Some(slot) = self.group.members.slot(key) {
-            self.set_session_timer(key, slot.session_timeout_ms);
+        if let Some(ms) = self.group.members.existing_slot_mut(key).map(|it| it.session_timeout_ms)
+        {
+            self.set_session_timer(key, ms);
         }
     }
 
@@ -53,7 +54,7 @@ impl ClassicGroupMut<'_> {
     }
 
     pub(super) fn cancel_session_timer(&mut self, key: MemberKey) {
-        if let Some(slot) = self.group.members.slot_mut(key) {
+        if let Some(slot) = self.group.members.existing_slot_mut(key) {
             self.runtime.timers().cancel(&mut slot.session);
         }
     }

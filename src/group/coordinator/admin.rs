@@ -192,9 +192,7 @@ impl GroupCoordinator {
 
     /// Removes a group, and writes the tombstones.
     pub(super) fn delete_group(&mut self, key: GroupKey) {
-        let Some(Group { id, kind, .. }) = self.groups.get_mut(key) else {
-            return debug_assert!(false, "the caller has found the group");
-        };
+        let Some(Group { id, kind, .. }) = self.groups.existing_mut(key) else { return };
         match kind {
             Kind::Consumer(group) => group.put_tombstones(id, &mut self.runtime.journal.records),
             Kind::Classic(_) => self.runtime.put_classic_tombstone(id),

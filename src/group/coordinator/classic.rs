@@ -557,7 +557,7 @@ impl GroupCoordinator {
         classic: ClassicGroup,
         env: &GroupEnv<'_>,
     ) -> Option<ClassicGroupMut<'_>> {
-        let id = self.groups.get(key)?.id.clone();
+        let id = self.groups.existing_mut(key)?.id.clone();
         self.create_group(Some(key), &id, Kind::Classic(classic));
         let mut handle = self.classic(key, env).ok()?;
         handle.write_group();

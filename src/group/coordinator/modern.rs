@@ -205,6 +205,17 @@ impl GroupCoordinator {
         })
     }
 
+    /// Like `modern`, for a group that must exist with this type. A debug build asserts that.
+    pub(super) fn existing_modern<'c, 'e: 'c, K: SupportedType>(
+        &'c mut self,
+        key: GroupKey,
+        env: &GroupEnv<'e>,
+    ) -> Option<ModernGroupMut<'c, K>> {
+        let handle = self.modern(key, env);
+        debug_assert!(handle.is_some(), "{key:?} is no group of this type");
+        handle
+    }
+
     /// Borrows the group with this id, if it is of this type.
     pub(super) fn find_modern<'c, 'e: 'c, K: SupportedType>(
         &'c mut self,
@@ -238,7 +249,7 @@ impl GroupCoordinator {
             found => self.put_group(found.map(|(key, _)| key), id, self.new_modern::<K>()).0,
         };
         if let Some(group) =
-            self.groups.get_mut(key).and_then(|group| K::downcast_mut(&mut group.kind))
+            self.groups.existing_mut(key).and_then(|group| K::downcast_mut(&mut group.kind))
         {
             group.apply(change);
             if K::has_no_records(group) {
@@ -257,7 +268,7 @@ impl GroupCoordinator {
         let mut keys: Vec<GroupKey> = groups.map(|(key, _)| key).collect();
         sort_by_key(&mut keys, |&key| self.groups.get(key).map(|group| &*group.id));
         for key in keys {
-            if let Some(mut handle) = self.modern::<K>(key, env) {
+            if let Some(mut handle) = self.existing_modern::<K>(key, env) {
                 handle.sync_subscription();
                 handle.start_timers_after_load();
             }
@@ -332,14 +343,15 @@ impl GroupCoordinator {
         resolutions.created_topics += created as u64;
         self.last_write_before_image = self.runtime.journal.last_write();
         let affected = self.subscriptions.on_image_changes(changes, env.image);
-        let affected: Vec<GroupKey> = affected.filter_map(|id| self.groups.key(id)).collect();
-        for key in affected {
-            match self.groups.get_mut(key).map(|group| &mut group.kind) {
+        for id in affected {
+            match self.groups.find_mut(id).map(|(_, group)| &mut group.kind) {
                 Some(Kind::Consumer(group)) => group.metadata.request_refresh(),
                 Some(Kind::Streams(group)) => group.metadata.request_refresh(),
                 #[cfg(feature = "share")]
                 Some(Kind::Share(group)) => group.metadata.request_refresh(),
-                Some(Kind::Classic(_) | Kind::Unsupported(_)) | None => {}
+                Some(Kind::Classic(_) | Kind::Unsupported(_)) | None => {
+                    debug_assert!(false, "a subscription has outlived the group {id}");
+                }
             }
         }
         self.delete_topics(changes.deleted(), env);

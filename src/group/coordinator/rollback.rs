@@ -198,7 +198,7 @@ impl GroupCoordinator {
         has_new_image: bool,
         env: &GroupEnv<'_>,
     ) {
-        if let Some(mut handle) = self.modern::<K>(key, env) {
+        if let Some(mut handle) = self.existing_modern::<K>(key, env) {
             if has_new_image {
                 // The metadata change was matched against the rolled-back subscription.
                 handle.group.metadata.request_refresh();

@@ -117,7 +117,7 @@ impl GroupCoordinator {
         let mut keys: Vec<GroupKey> = groups.map(|(key, _)| key).collect();
         sort_by_key(&mut keys, |&key| self.groups.get(key).map(|group| &*group.id));
         for key in keys {
-            if let Some(mut handle) = self.modern::<Share>(key, env) {
+            if let Some(mut handle) = self.existing_modern::<Share>(key, env) {
                 handle.drop_deleted_topics();
                 handle.journal.split_point();
             }

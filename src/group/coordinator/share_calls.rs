@@ -304,6 +304,7 @@ impl GroupCoordinator {
         self.finish_operation(Some(DeferredEvent::Share(ShareEvent::Deleted(id, others))), env);
         for (index, group_id) in group_ids {
             let handle = self.find_modern::<Share>(&group_id, env);
+            debug_assert!(handle.is_some(), "the groups of other types are deleted already");
             let partitions = handle.map(|mut it| it.begin_group_deletion()).unwrap_or_default();
             if partitions.is_empty() {
                 self.delete_stateless_group(id, index, &group_id, None, env);
@@ -348,6 +349,7 @@ impl GroupCoordinator {
             return debug_assert!(false, "a deletion ends with its last part");
         };
         for &index in indexes.iter().filter(|_| result.is_err()) {
+            debug_assert!(index < deletion.results.len(), "the indexes are those of the results");
             if let Some((_, slot)) = deletion.results.get_mut(index) {
                 *slot = result;
             }

@@ -255,7 +255,9 @@ impl GroupCoordinator {
         };
         for ((topic, index), complete) in partitions {
             let end_offset = offsets.next().unwrap_or(Err(ErrorCode::UnknownServerError));
-            if let Some(it) = topics.get_mut(topic).and_then(|it| it.partitions.get_mut(index)) {
+            let partition = topics.get_mut(topic).and_then(|it| it.partitions.get_mut(index));
+            debug_assert!(partition.is_some(), "a lookup has the indexes of its own topics");
+            if let Some(it) = partition {
                 match end_offset {
                     Ok(end) => {
                         it.lag = end.wrapping_sub(it.start_offset).wrapping_sub(complete.into());

@@ -327,7 +327,7 @@ impl GroupCoordinator {
 
     /// Ends the initial rebalance delay of a streams group.
     pub(super) fn initial_delay_expired(&mut self, group: GroupKey, env: &mut GroupEnv<'_>) {
-        if let Some(mut handle) = self.modern::<Streams>(group, env) {
+        if let Some(mut handle) = self.existing_modern::<Streams>(group, env) {
             handle.end_initial_delay();
         }
         self.finish_operation(None, env);

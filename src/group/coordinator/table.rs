@@ -180,6 +180,11 @@ impl GroupTable {
         self.groups.get_mut(key)
     }
 
+    /// Like `get_mut`, for a key that must be in use. A debug build asserts that it is.
+    pub(super) fn existing_mut(&mut self, key: GroupKey) -> Option<&mut Group> {
+        self.groups.existing_mut(key)
+    }
+
     /// Borrows a group together with the totals, for a handle that recounts the group.
     pub(super) fn get_with_totals(&mut self, key: GroupKey) -> Option<(&mut Group, &mut Totals)> {
         Some((self.groups.get_mut(key)?, &mut self.totals))
@@ -209,7 +214,7 @@ impl GroupTable {
 
     /// Replaces a group with another one of the same id. Returns the former.
     pub(super) fn replace(&mut self, key: GroupKey, group: Group) -> Option<Group> {
-        let slot = self.groups.get_mut(key)?;
+        let slot = self.existing_mut(key)?;
         let charge = slot.charge;
         let before = mem::replace(slot, Group { charge, ..group });
         self.recount(key);

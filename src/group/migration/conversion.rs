@@ -137,8 +137,10 @@ impl Upgrade {
                 ..CurrentAssignment::NEW
             };
             handle.write(Change::Assignment(&member.id, Some(assignment)));
-            if let Some(member) = handle.group.find(&member.id) {
-                handle.derive_timers(member);
+            let key = handle.group.find(&member.id);
+            debug_assert!(key.is_some(), "the member's records have just been written");
+            if let Some(key) = key {
+                handle.derive_timers(key);
             }
         }
         !was_reconciled || !is_fully_assigned(handle.group, handle.image)

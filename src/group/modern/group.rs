@@ -290,10 +290,9 @@ impl<K: GroupType> ModernGroup<K> {
         member
     }
 
-    /// Borrows a member to change its timers or its transient state. `None` if the key is stale, as
-    /// a timer's key may be.
+    /// Like `member`, to change its timers or its transient state.
     pub(in crate::group) fn member_mut(&mut self, key: MemberKey) -> Option<&mut Member<K>> {
-        self.members.get_mut(key)
+        self.members.existing_mut(key)
     }
 
     /// The members with their keys, sorted by member id.
@@ -404,7 +403,7 @@ impl<K: GroupType> ModernGroup<K> {
 
     /// Replaces a field of a member, updates the indexes, and returns the previous value.
     fn replace_field(&mut self, key: MemberKey, field: MemberField<K>) -> Option<MemberField<K>> {
-        let member = self.members.get_mut(key)?;
+        let member = self.members.existing_mut(key)?;
         let before = member.counts();
         let previous = match field {
             MemberField::Metadata(metadata) => {

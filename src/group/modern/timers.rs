@@ -61,9 +61,7 @@ pub(in crate::group) struct DroppedTimers {
 
 impl<K: GroupType> ModernGroupMut<'_, K> {
     fn set_timer(&mut self, key: MemberKey, timeout: TimeoutKind, ms: i32) {
-        let Some(member) = self.group.member_mut(key) else {
-            return debug_assert!(false, "only members have timers");
-        };
+        let Some(member) = self.group.member_mut(key) else { return };
         let at = self.now.saturating_add(ms.into());
         self.timers.set(member.timers.slot(timeout), TimerKey::Member(self.key, key, timeout), at);
     }
@@ -289,7 +287,7 @@ impl<K: GroupType> ModernGroup<K> {
         timeout: TimeoutKind,
     ) -> Option<&mut Option<Timer>> {
         let is_member = self.is_member(key);
-        let slot = self.member_mut(key)?.timers.slot(timeout);
+        let slot = self.members.get_mut(key)?.timers.slot(timeout);
         if !is_member {
             // In a corrupt log, a target assignment can outlive its member. Its timers do not.
             *slot = None;
