@@ -334,7 +334,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             last.operations += 1;
             last.undo.extend(undo);
             let before = mem::replace(&mut last.record_bytes, last.records.heap_size());
-            self.write_bytes += last.record_bytes - before + undo.bytes;
+            // The size can fall: the records of a cloned journal have lost their spare capacity.
+            self.write_bytes = self.write_bytes - before + last.record_bytes + undo.bytes;
             return last.id;
         }
         self.last_created += 1;

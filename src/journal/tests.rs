@@ -1,6 +1,9 @@
 //! Unit tests of the journal, with strings as undo entries and events.
 
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use proptest::collection::vec;
+use proptest::prelude::*;
 
 use super::{Deadline, GroupWrite, GroupWriteKind, Journal, UndoLog, WriteFailure};
 use crate::error_code::ErrorCode;
@@ -8,7 +11,7 @@ use crate::heap::HeapSize;
 use crate::time::{Monotonic, Timestamp};
 
 /// A store that counts its changes, and how many of them are committed.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 struct Counter {
     changes: u32,
     committed: u32,
@@ -165,4 +168,81 @@ fn a_timeout_rolls_nothing_back() {
     journal.time_out();
     assert_eq!(completed(&mut journal), [("a", Err(WriteFailure::TimedOut))]);
     assert_eq!((journal.next_due(), journal.undo_entries().count()), (None, 1));
+}
+
+#[test]
+fn a_clone_adds_to_a_write_that_has_lost_its_spare_capacity() {
+    let mut journal = journal();
+    journal.records.reserve(1, 1_000);
+    run_operation(&mut journal, "a", true);
+    let mut clone = journal.clone();
+    run_operation(&mut clone, "b", true);
+    assert!(clone.pending_bytes() < journal.pending_bytes());
+    assert_eq!(keys(&clone.poll_write().unwrap()), [b"a", b"b"]);
+}
+
+/// A part of an operation that a split cannot divide. Its key is that of each of its records.
+#[derive(Clone, Copy, Debug)]
+struct Part {
+    key: &'static str,
+    kind: GroupWriteKind,
+    timestamp: Timestamp,
+    records: usize,
+    undo_entries: usize,
+    store_changes: u32,
+}
+
+proptest! {
+    /// Records, undo entries, changes of the store and log offsets are each counted on their own.
+    #[test]
+    fn a_write_commits_or_rolls_back_exactly_its_parts(
+        operations in vec((0..3_i64, 0..100_i64, vec((1..3_usize, 0..3_usize, 0..3_u32), 1..4)), 1..8),
+        results in vec(prop::option::weighted(0.85, 0..3_i64), 21),
+        max_batch_bytes in 80..300_usize,
+    ) {
+        let mut journal = TestJournal::new(Counter::default(), max_batch_bytes);
+        let mut keys = "a b c d e f g h i j k l m n o p q r s t u".split(' ');
+        let mut parts = VecDeque::new();
+        for (producer_id, timestamp, counts) in operations {
+            let transactional = GroupWriteKind::Transactional { producer_id, producer_epoch: 7 };
+            let kind = if producer_id == 2 { transactional } else { GroupWriteKind::Plain };
+            let timestamp = Timestamp::from_millis(timestamp);
+            for ((records, undo_entries, store_changes), key) in counts.into_iter().zip(&mut keys) {
+                (0..records).for_each(|_| journal.records.put_tombstone(key.as_bytes()));
+                (0..undo_entries).for_each(|_| journal.push_undo(key));
+                journal.store.changes += store_changes;
+                journal.split_point();
+                parts.push_back(Part { key, kind, timestamp, records, undo_entries, store_changes });
+            }
+            journal.finish(kind, timestamp);
+        }
+        let (mut end_offset, mut committed) = (0, 0);
+        for result in results {
+            let Some(write) = journal.poll_write() else { break };
+            prop_assert_eq!(write.timestamp(), parts[0].timestamp);
+            let undo = parts.iter().flat_map(|it| core::iter::repeat_n(it.key, it.undo_entries));
+            let Some(gap) = result else {
+                let rollback = journal.appended(write.id(), Err(ErrorCode::NotEnoughReplicas));
+                prop_assert_eq!(rollback.unwrap().undo, undo.rev().collect::<Vec<_>>());
+                parts.clear();
+                break;
+            };
+            prop_assert!(journal.undo_entries().copied().eq(undo));
+            // Markers of other producers may have taken offsets before this write.
+            end_offset += gap;
+            journal.appended(write.id(), Ok(end_offset));
+            end_offset += i64::try_from(write.records().count()).unwrap();
+            journal.committed(end_offset - 1);
+            prop_assert_eq!(journal.store.committed, committed);
+            journal.committed(end_offset);
+            for records in self::keys(&write).chunk_by(|one, next| one == next) {
+                let part = parts.pop_front().unwrap();
+                prop_assert_eq!((records[0], records.len()), (part.key.as_bytes(), part.records));
+                prop_assert_eq!(write.kind(), part.kind);
+                committed += part.store_changes;
+            }
+        }
+        prop_assert!(parts.is_empty() && journal.is_idle() && journal.pending_bytes() == 0);
+        prop_assert_eq!(journal.store, Counter { changes: committed, committed });
+    }
 }
