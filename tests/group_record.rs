@@ -18,6 +18,7 @@ use kafka_coordination::group_record::{
 use kafka_coordination::{Timestamp, TopicId};
 use proptest::collection::vec;
 use proptest::prelude::*;
+use proptest::{array, option};
 
 fn from_hex(hex: &str) -> Vec<u8> {
     let digits: String = hex.chars().filter(|digit| !digit.is_whitespace()).collect();
@@ -222,7 +223,7 @@ prop_compose! {
         epoch in any::<i32>(),
         metadata_hash in any::<i64>(),
         epochs in any::<[i32; 3]>(),
-        configs in proptest::option::of(vec((any::<String>(), ".{0,200}"), 0..5)),
+        configs in option::of(vec((any::<String>(), ".{0,200}"), 0..5)),
     ) -> StreamsGroupMetadataValue {
         let config = |(key, value)| AssignmentConfig { key, value };
         StreamsGroupMetadataValue {
@@ -316,8 +317,16 @@ fn array_lengths_are_checked_against_the_remaining_bytes() {
     assert_eq!(memory.count_total, 0);
 }
 
-fn arbitrary_string() -> impl Strategy<Value = Vec<u8>> {
-    vec(any::<u8>(), 0..6)
+/// A short list that a record can borrow.
+fn leaked<S: Strategy>(item: S) -> impl Strategy<Value = &'static [S::Value]>
+where
+    S::Value: 'static,
+{
+    vec(item, 0..4).prop_map(|items| &*items.leak())
+}
+
+fn text() -> impl Strategy<Value = Text<'static>> {
+    leaked(any::<u8>()).prop_map(Text::from)
 }
 
 /// Asserts that a record round-trips. Its `List`s wrap slices before encoding, and bytes after
@@ -333,80 +342,63 @@ fn assert_round_trip(record: &GroupRecord<'_>) -> Result<(), TestCaseError> {
     Ok(())
 }
 
+prop_compose! {
+    fn classic_member()(
+        [member_id, client_id, client_host] in [text(), text(), text()],
+        instance_id in option::of(text()),
+        [rebalance_timeout_ms, session_timeout_ms] in any::<[i32; 2]>(),
+        [subscription, assignment] in [text(), text()].prop_map(|it| it.map(Text::as_bytes)),
+    ) -> GroupMetadataMember<'static> {
+        GroupMetadataMember {
+            member_id, instance_id, client_id, client_host, rebalance_timeout_ms, session_timeout_ms,
+            subscription, assignment,
+        }
+    }
+}
+
+prop_compose! {
+    fn assigned_partitions()(
+        topic_id in any::<u128>().prop_map(TopicId::from_u128),
+        [partitions, epochs] in [leaked(any::<i32>()), leaked(any::<i32>())],
+    ) -> AssignedPartitions<'static> {
+        AssignedPartitions { topic_id, partitions: partitions.into(), epochs: epochs.into() }
+    }
+}
+
+// Each field is drawn on its own, so that no field can take the value of another.
 proptest! {
     #[test]
     fn classic_group_records_round_trip(
-        strings in vec((arbitrary_string(), arbitrary_string(), any::<bool>()), 0..4),
-        numbers: (i32, i32, i64),
+        [group_id, protocol_type] in [text(), text()],
+        [protocol, leader] in [option::of(text()), option::of(text())],
+        generation: i32,
+        state_time in option::of((0..i64::MAX).prop_map(Timestamp::from_millis)),
+        members in leaked(classic_member()).prop_map(List::from),
     ) {
-        let member = |(id, other, is_static): &(Vec<u8>, Vec<u8>, bool)| {
-            let (id, other) = (id.clone().leak(), other.clone().leak());
-            GroupMetadataMember {
-                member_id: Text::from(&*id),
-                instance_id: is_static.then_some(Text::from(&*other)),
-                client_id: Text::from(&*other),
-                client_host: Text::from(&*id),
-                rebalance_timeout_ms: numbers.0,
-                session_timeout_ms: numbers.1,
-                subscription: other,
-                assignment: id,
-            }
-        };
-        let members: Vec<_> = strings.iter().map(member).collect();
-        let value = GroupMetadataValue {
-            protocol_type: "consumer".into(),
-            generation: numbers.0,
-            protocol: members.first().map(|member| member.client_id),
-            leader: members.last().map(|member| member.member_id),
-            state_time: Some(Timestamp::from_millis(numbers.2)).filter(|time| time.as_millis() != -1),
-            members: List::from(members.as_slice()),
-        };
-        assert_round_trip(&GroupRecord::GroupMetadata { group_id: "g".into(), value: Some(value) })?;
+        let value = GroupMetadataValue { protocol_type, generation, protocol, leader, state_time, members };
+        assert_round_trip(&GroupRecord::GroupMetadata { group_id, value: Some(value) })?;
     }
 
     #[test]
     fn consumer_group_member_records_round_trip(
-        strings in vec(arbitrary_string(), 1..4),
-        partitions in vec((any::<u128>(), vec(any::<i32>(), 0..4)), 0..4),
-        session_timeout_ms in proptest::option::of(1..100_i32),
+        [group_id, member_id, client_id, client_host] in array::uniform4(text()),
+        [instance_id, rack_id, regex, assignor] in array::uniform4(option::of(text())),
+        topics in leaked(text()).prop_map(List::from),
+        classic in option::of((any::<i32>(), vec((text(), text()), 0..4))),
+        (rebalance_timeout_ms, epoch, former_epoch, state) in any::<(i32, i32, i32, i8)>(),
+        [assigned, revoking] in array::uniform2(leaked(assigned_partitions()).prop_map(List::from)),
     ) {
-        let names: Vec<_> = strings.iter().map(|string| Text::from(string.as_slice())).collect();
-        let protocol = |name: &Text<'static>| ClassicProtocol { name: *name, metadata: name.as_bytes() };
-        let leaked: Vec<_> = strings.iter().map(|string| Text::from(&*string.clone().leak())).collect();
-        let protocols: Vec<_> = leaked.iter().map(protocol).collect();
-        let classic = session_timeout_ms.map(|session_timeout_ms| ClassicMemberMetadata {
-            session_timeout_ms,
-            protocols: List::from(protocols.as_slice()),
+        let classic = classic.map(|(session_timeout_ms, protocols)| {
+            let protocols = protocols.into_iter().map(|(name, it)| ClassicProtocol { name, metadata: it.as_bytes() });
+            let protocols = List::from(&*protocols.collect::<Vec<_>>().leak());
+            ClassicMemberMetadata { session_timeout_ms, protocols }
         });
-        let (group_id, member_id) = (names[0], names[names.len() - 1]);
         let value = Some(ConsumerGroupMemberMetadataValue {
-            instance_id: Some(group_id),
-            rack_id: None,
-            client_id: group_id,
-            client_host: member_id,
-            topics: List::from(names.as_slice()),
-            regex: Some(member_id),
-            rebalance_timeout_ms: -1,
-            assignor: None,
-            classic,
+            instance_id, rack_id, client_id, client_host, topics, regex, rebalance_timeout_ms, assignor, classic,
         });
         assert_round_trip(&GroupRecord::ConsumerGroupMemberMetadata { group_id, member_id, value })?;
 
-        let assigned = |(id, partitions): &(u128, Vec<i32>)| AssignedPartitions {
-            topic_id: TopicId::from_u128(*id),
-            partitions: List::from(&*partitions.clone().leak()),
-            epochs: List::from(&*partitions.clone().leak()),
-        };
-        let assigned: Vec<_> = partitions.iter().map(assigned).collect();
-        let value = Some(ConsumerGroupCurrentMemberAssignmentValue {
-            epoch: 7,
-            former_epoch: 6,
-            state: 2,
-            assigned: List::from(assigned.as_slice()),
-            revoking: List::from(assigned.get(1..).unwrap_or_default()),
-        });
-        assert_round_trip(&GroupRecord::ConsumerGroupCurrentMemberAssignment {
-            group_id, member_id, value,
-        })?;
+        let value = Some(ConsumerGroupCurrentMemberAssignmentValue { epoch, former_epoch, state, assigned, revoking });
+        assert_round_trip(&GroupRecord::ConsumerGroupCurrentMemberAssignment { group_id, member_id, value })?;
     }
 }

@@ -1,13 +1,14 @@
 //! Offsets inside `GroupCoordinator`, which tracks group membership itself.
 
-use crate::operation::{Operation, PartitionOffset, cases, operations};
+use crate::host::{METADATA_MAX, RETENTION_MS};
+use crate::operation::{Operation, cases, operations, transaction_end};
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
-    OffsetToFetch, Offsets, OffsetsAnswer, OffsetsConfig, OffsetsEffect, Producer, TransactionEnd,
+    OffsetToFetch, Offsets, OffsetsAnswer, OffsetsConfig, OffsetsEffect,
 };
 use kafka_coordination::group::{
     ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput,
-    GroupResponse, GroupWriteId,
+    GroupResponse, GroupWrite,
 };
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId};
@@ -48,7 +49,7 @@ impl Shard {
     ) -> Vec<GroupResponse> {
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now_ms),
-            time: Timestamp::from_millis(self.now_ms),
+            time: Timestamp::from_millis(self.now_ms + 1_700_000_000_000),
             image: &self.image,
             random: &mut self.random,
         };
@@ -213,49 +214,51 @@ fn the_offsets_of_a_deleted_topic_are_deleted() {
     assert!(!shard.has_offset());
 }
 
-fn offsets_to_commit(partitions: &[PartitionOffset]) -> Vec<OffsetToCommit<'static>> {
-    let convert = |partition_offset: &PartitionOffset| OffsetToCommit {
-        topic: ["x", "y"][partition_offset.topic],
-        topic_id: TopicId::from_u128(partition_offset.topic_id),
-        partition: partition_offset.partition,
-        offset: partition_offset.offset,
-        leader_epoch: None,
-        metadata: if partition_offset.has_long_metadata { "note" } else { "" },
-    };
-    partitions.iter().map(convert).collect()
-}
-
-type WriteInFlight = Option<(GroupWriteId, Vec<(Vec<u8>, Option<Vec<u8>>)>)>;
-
 proptest! {
     #![proptest_config(cases(64))]
 
-    /// [`Offsets`] and the coordinator behave alike for groups without members.
+    /// [`Offsets`] and the coordinator behave alike for groups without members. Each config value is
+    /// small enough to have an effect. The batch size is not: the coordinator expires all groups in
+    /// one operation, so it splits their tombstones elsewhere.
     #[test]
-    fn the_coordinator_agrees_with_standalone_offsets(operations in operations()) {
-        let mut standalone = Offsets::new(OffsetsConfig::default());
+    fn the_coordinator_agrees_with_standalone_offsets(
+        operations in operations(),
+        (retention_ms, commit_timeout_ms) in (1..RETENTION_MS, 1..200),
+        (metadata_max, offsets_max) in (0..METADATA_MAX, 4..30_usize),
+    ) {
+        let config = OffsetsConfig::default()
+            .with_retention_ms(retention_ms)
+            .with_commit_timeout_ms(commit_timeout_ms)
+            .with_metadata_max(metadata_max)
+            .with_offsets_max(offsets_max);
+        let mut standalone = Offsets::new(config);
         standalone.loaded_at(0, 0);
-        let mut coordinator = GroupCoordinator::new(GroupConfig::default());
+        let config = GroupConfig::default()
+            .with_offsets_retention_ms(retention_ms)
+            .with_commit_timeout_ms(commit_timeout_ms)
+            .with_offset_metadata_max(metadata_max)
+            .with_offsets_max(offsets_max);
+        let mut coordinator = GroupCoordinator::new(config);
         let image = ClusterImage::new();
         let mut random = SeededRandom::new(1);
         let mut ms = 0;
-        let mut in_flight: [WriteInFlight; 2] = [None, None];
+        let mut in_flight: [Option<GroupWrite>; 2] = [None, None];
         for (request, operation) in (0..).zip(&operations) {
             let request = RequestId(request);
             if let Operation::AdvanceClock { ms: elapsed_ms } = operation {
                 ms += elapsed_ms;
             }
-            let (now, time) = (Monotonic::from_millis(ms), Timestamp::from_millis(ms));
+            let (now, time) = (Monotonic::from_millis(ms), Timestamp::from_millis(ms + 1_000_000));
             let env = &mut GroupEnv { now, time, image: &image, random: &mut random };
             coordinator.loaded_at(0, 0, env);
             match operation {
                 Operation::Commit { group, producer_id, retention_ms, partitions: offsets, .. } => {
-                    let offsets = &offsets_to_commit(offsets);
+                    let offsets = &offsets.iter().map(|it| it.to_commit()).collect::<Vec<_>>();
                     let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
                     let (group_id, retention_ms) = (["g", "h"][*group], *retention_ms);
                     let commit = CommitOffsets { group_id, caller, retention_ms, offsets };
                     if let Some(id) = *producer_id {
-                        let producer = Producer { id, epoch: 0 };
+                        let producer = transaction_end(id, true).producer;
                         standalone.stage(request, producer, &commit, None, now, time);
                         coordinator.stage_offsets(request, producer, &commit, env);
                     } else {
@@ -264,8 +267,7 @@ proptest! {
                     }
                 }
                 &Operation::EndTransaction { producer_id, is_committed } => {
-                    let producer = Producer { id: producer_id, epoch: 0 };
-                    let end = TransactionEnd { producer, is_committed, coordinator_epoch: 0 };
+                    let end = transaction_end(producer_id, is_committed);
                     standalone.end_transaction(request, &end, now, time);
                     coordinator.end_transaction(request, &end, env);
                 }
@@ -284,27 +286,23 @@ proptest! {
                     }
                     coordinator.inspect().sweep(env);
                 }
+                Operation::AdvanceClock { .. } => {
+                    standalone.handle_timeout(now);
+                    coordinator.handle_timeout(env);
+                }
                 _ => {}
             }
             let mut responses = [Vec::new(), Vec::new()];
             while let Some(effect) = standalone.poll_effect() {
                 match effect {
-                    OffsetsEffect::Append(write) => {
-                        let records = write.records();
-                        let records = records.map(|(key, value)| (key.into(), value.map(Into::into)));
-                        in_flight[0] = Some((write.id(), records.collect()));
-                    }
+                    OffsetsEffect::Append(write) => in_flight[0] = Some(write),
                     OffsetsEffect::Answer { request, answer: response } => responses[0].push((request, response)),
                     other => panic!("unexpected {other:?}"),
                 }
             }
             while let Some(effect) = coordinator.poll() {
                 match effect {
-                    GroupOutput::Append(write) => {
-                        let records = write.records();
-                        let records = records.map(|(key, value)| (key.into(), value.map(Into::into)));
-                        in_flight[1] = Some((write.id(), records.collect()));
-                    }
+                    GroupOutput::Append(write) => in_flight[1] = Some(write),
                     GroupOutput::Respond { request, response: GroupResponse::Offsets(response) } => {
                         responses[1].push((request, response));
                     }
@@ -312,15 +310,14 @@ proptest! {
                 }
             }
             prop_assert_eq!(&responses[0], &responses[1]);
-            let records = |in_flight: &WriteInFlight| in_flight.as_ref().map(|(_, records)| records.clone());
-            prop_assert_eq!(records(&in_flight[0]), records(&in_flight[1]));
+            prop_assert_eq!(&in_flight[0], &in_flight[1]);
             if let Operation::CompleteWrite { succeeds } = operation
-                && let [Some((one, _)), Some((other, _))] = std::mem::take(&mut in_flight)
+                && let [Some(one), Some(other)] = std::mem::take(&mut in_flight)
             {
                 let result = if *succeeds { Ok(0) } else { Err(ErrorCode::NotEnoughReplicas) };
-                standalone.appended(one, result);
+                standalone.appended(one.id(), result);
                 standalone.committed(100);
-                coordinator.appended(other, result, env);
+                coordinator.appended(other.id(), result, env);
                 coordinator.committed(100, env);
             }
             let (one, other) = (standalone.inspect(), coordinator.inspect().offsets());

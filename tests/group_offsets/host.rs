@@ -3,16 +3,15 @@
 
 use crate::compaction::compacted;
 use crate::late_writes::WriteHistory;
-use crate::model::{Entry, Model, PartitionKey};
-use crate::operation::{GroupKind, Operation, PartitionOffset};
+use crate::model::{Entry, Model, PartitionKey, with_value};
+use crate::operation::{GroupKind, Operation, PartitionOffset, transaction_end};
 use kafka_coordination::group::offsets::{
     Caller, ClassicState, ClassicView, CommitOffsets, ConsumerView, FetchOffsets, FetchedOffset,
     FetchedOffsets, GroupView, InspectOffsets, InspectedOffset, MemberView, OffsetToCommit,
-    OffsetToFetch, Offsets, OffsetsAnswer, OffsetsConfig, OffsetsEffect, Producer, Topics,
-    TransactionEnd,
+    OffsetToFetch, Offsets, OffsetsAnswer, OffsetsConfig, OffsetsEffect, Topics,
 };
 use kafka_coordination::group::{GroupWrite, GroupWriteId, GroupWriteKind};
-use kafka_coordination::group_record::GroupRecord;
+use kafka_coordination::group_record::{GroupRecord, OffsetCommitValue};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +21,7 @@ pub(crate) const TOPICS: [&str; 2] = ["x", "y"];
 /// How long offsets are kept, in milliseconds.
 pub(crate) const RETENTION_MS: i64 = 100;
 
-const METADATA_MAX: usize = 4;
+pub(crate) const METADATA_MAX: usize = 4;
 
 /// The injected bug, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +89,7 @@ impl Host {
     }
 
     pub(crate) fn now(&self) -> (Monotonic, Timestamp) {
-        (Monotonic::from_millis(self.time), Timestamp::from_millis(self.time))
+        (Monotonic::from_millis(self.time + 1_000_000), Timestamp::from_millis(self.time))
     }
 
     pub(crate) fn new_request(&mut self) -> RequestId {
@@ -126,8 +125,7 @@ impl Host {
                 self.commit(GROUPS[group], producer_id, is_member, retention_ms, partitions);
             }
             Operation::EndTransaction { producer_id, is_committed } => {
-                let producer = Producer { id: producer_id, epoch: 0 };
-                let end = TransactionEnd { producer, is_committed, coordinator_epoch: 1 };
+                let end = transaction_end(producer_id, is_committed);
                 let request = self.new_request();
                 self.state_machine.end_transaction(request, &end, now, time);
             }
@@ -182,7 +180,7 @@ impl Host {
             }
             Operation::AdvanceClock { ms } => {
                 self.time += ms;
-                self.state_machine.handle_timeout(Monotonic::from_millis(self.time));
+                self.state_machine.handle_timeout(self.now().0);
             }
             Operation::Failover { compaction_mask } => self.reload(compaction_mask)?,
         }
@@ -198,20 +196,7 @@ impl Host {
         partitions: &[PartitionOffset],
     ) {
         let (now, time) = self.now();
-        let offsets: Vec<_> = { partitions.iter() }
-            .map(|partition_offset| OffsetToCommit {
-                topic: TOPICS[partition_offset.topic],
-                topic_id: TopicId::from_u128(partition_offset.topic_id),
-                partition: partition_offset.partition,
-                offset: partition_offset.offset,
-                leader_epoch: Some(3),
-                metadata: match partition_offset.offset % 3 {
-                    _ if partition_offset.has_long_metadata => "too long",
-                    0 => "é",
-                    _ => "",
-                },
-            })
-            .collect();
+        let offsets: Vec<_> = partitions.iter().map(|it| it.to_commit()).collect();
         let (member_id, epoch) = if is_member { ("m", 5) } else { ("", -1) };
         let caller = Caller { version: 9, member_id, instance_id: None, epoch };
         let commit = CommitOffsets { group_id, caller, retention_ms, offsets: &offsets };
@@ -220,7 +205,8 @@ impl Host {
         with_view(self.groups.get(group_id), |view| match producer_id {
             None => state_machine.commit(request, &commit, view, now, time),
             Some(id) => {
-                state_machine.stage(request, Producer { id, epoch: 0 }, &commit, view, now, time);
+                let producer = transaction_end(id, true).producer;
+                state_machine.stage(request, producer, &commit, view, now, time);
             }
         });
     }
@@ -346,6 +332,24 @@ impl Host {
         if is_request && is_rejected && *before != after {
             return Err("a rejected request has changed offsets".into());
         }
+        if let Operation::Commit { group, producer_id, retention_ms, ref partitions, .. } =
+            *operation
+            && !is_rejected
+        {
+            // A transaction ignores the retention time. The last entry of a partition counts.
+            let retention_ms = retention_ms.filter(|&ms| ms != -1 && producer_id.is_none());
+            let sent = partitions.iter().filter(|it| it.metadata.len() <= METADATA_MAX);
+            let sent: BTreeMap<_, _> = sent.map(|it| ((it.topic, it.partition), it)).collect();
+            for sent in sent.into_values() {
+                self.check_stored(
+                    GROUPS[group],
+                    producer_id,
+                    retention_ms,
+                    &sent.to_commit(),
+                    &after,
+                )?;
+            }
+        }
         if let Operation::EndTransaction { producer_id, is_committed } = operation {
             if after.staged.iter().any(|(id, _)| id == producer_id) {
                 return Err("offsets stay pending after the marker".into());
@@ -360,6 +364,37 @@ impl Host {
             return Err("offsets without a group".into());
         }
         Ok(())
+    }
+
+    /// Checks that an offset has all fields of its own entry in the request.
+    fn check_stored(
+        &self,
+        group_id: &str,
+        producer_id: Option<i64>,
+        retention_ms: Option<i64>,
+        sent: &OffsetToCommit<'_>,
+        offsets: &InspectOffsets,
+    ) -> Result<(), String> {
+        let commit_time = self.now().1;
+        let expected = OffsetCommitValue {
+            offset: sent.offset,
+            // The version of the record that has an expire timestamp lacks these two fields.
+            leader_epoch: sent.leader_epoch.filter(|_| retention_ms.is_none()),
+            topic_id: if retention_ms.is_none() { sent.topic_id } else { TopicId::ZERO },
+            metadata: sent.metadata.into(),
+            commit_time,
+            expire_time: retention_ms.map(|ms| commit_time.saturating_add(ms)),
+        };
+        let committed = offsets.committed.iter().map(|it| (None, it));
+        let mut all = committed.chain(offsets.staged.iter().map(|(id, it)| (Some(*id), it)));
+        let is_stored = all.any(|(id, it)| {
+            (id, &*it.group_id, &*it.topic, it.partition)
+                == (producer_id, group_id, sent.topic, sent.partition)
+                && with_value(it, |value| {
+                    OffsetCommitValue { expire_time: it.expires, ..value } == expected
+                })
+        });
+        if is_stored { Ok(()) } else { Err(format!("{expected:?} is not in {offsets:?}")) }
     }
 
     fn check(&mut self) -> Result<(), String> {
@@ -383,11 +418,9 @@ impl Host {
                 each_partition().zip(without_require_stable.iter().zip(with_require_stable))
             {
                 let partition_key = (group_id.to_owned(), topic.to_owned(), partition);
-                let replicated = replicated.committed.get(&partition_key).map(|known| known.offset);
-                let fetched = match without_require_stable {
-                    FetchedOffset::Committed { offset, .. } => Some(*offset),
-                    _ => None,
-                };
+                let replicated =
+                    replicated.committed.get(&partition_key).map(|known| &known.fetched);
+                let fetched = Some(without_require_stable).filter(|it| **it != FetchedOffset::None);
                 if replicated != fetched {
                     return Err(format!(
                         "{partition_key:?}: {replicated:?} is replicated, not {fetched:?}"
@@ -458,8 +491,21 @@ fn each_partition() -> impl Iterator<Item = (&'static str, i32)> {
 fn entries_of(write: &GroupWrite) -> Vec<Entry> {
     let producer_id = match write.kind() {
         GroupWriteKind::Plain => None,
-        GroupWriteKind::Transactional { producer_id, .. } => Some(producer_id),
-        GroupWriteKind::Marker { producer_id, commit: is_committed, .. } => {
+        GroupWriteKind::Transactional { producer_id, producer_epoch } => {
+            assert_eq!(producer_epoch, transaction_end(producer_id, true).producer.epoch);
+            Some(producer_id)
+        }
+        GroupWriteKind::Marker {
+            producer_id,
+            producer_epoch,
+            commit: is_committed,
+            coordinator_epoch,
+        } => {
+            let end = transaction_end(producer_id, is_committed);
+            assert_eq!(
+                (producer_epoch, coordinator_epoch),
+                (end.producer.epoch, end.coordinator_epoch)
+            );
             return vec![Entry::Marker { producer_id, is_committed }];
         }
     };

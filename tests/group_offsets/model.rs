@@ -1,7 +1,7 @@
 //! The reference model: the offsets that result from replaying a log.
 
 use kafka_coordination::Timestamp;
-use kafka_coordination::group::offsets::{InspectOffsets, InspectedOffset};
+use kafka_coordination::group::offsets::{FetchedOffset, InspectOffsets, InspectedOffset};
 use kafka_coordination::group_record::{GroupRecord, OffsetCommitValue};
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub(crate) type PartitionKey = (String, String, i32);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LoggedOffset {
     pub(crate) log_offset: i64,
-    pub(crate) offset: i64,
+    pub(crate) fetched: FetchedOffset,
     pub(crate) value: String,
 }
 
@@ -115,7 +115,13 @@ pub(crate) fn key_of(offset: &InspectedOffset) -> PartitionKey {
 
 impl LoggedOffset {
     fn new(log_offset: i64, value: &OffsetCommitValue<'_>) -> Self {
-        Self { log_offset, offset: value.offset, value: format!("{value:?}") }
+        let OffsetCommitValue { offset, leader_epoch, metadata, .. } = *value;
+        let fetched = FetchedOffset::Committed {
+            offset,
+            leader_epoch,
+            metadata: metadata.to_string().into(),
+        };
+        Self { log_offset, fetched, value: format!("{value:?}") }
     }
 }
 
@@ -131,7 +137,10 @@ pub(crate) fn timestamps_of(offset: &InspectedOffset) -> (Timestamp, Option<Time
     with_value(offset, |value| (value.commit_time, offset.expires))
 }
 
-fn with_value<R>(offset: &InspectedOffset, callback: impl FnOnce(OffsetCommitValue<'_>) -> R) -> R {
+pub(crate) fn with_value<R>(
+    offset: &InspectedOffset,
+    callback: impl FnOnce(OffsetCommitValue<'_>) -> R,
+) -> R {
     let key = [0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
     match GroupRecord::decode(&key, Some(&offset.value)) {
         Ok(GroupRecord::OffsetCommit { value: Some(value), .. }) => callback(value),

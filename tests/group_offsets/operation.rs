@@ -1,6 +1,8 @@
 //! Random operations on committed offsets.
 
-use crate::host::RETENTION_MS;
+use crate::host::{RETENTION_MS, TOPICS};
+use kafka_coordination::TopicId;
+use kafka_coordination::group::offsets::{OffsetToCommit, Producer, TransactionEnd};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -13,7 +15,22 @@ pub(crate) struct PartitionOffset {
     pub(crate) topic_id: u128,
     pub(crate) partition: i32,
     pub(crate) offset: i64,
-    pub(crate) has_long_metadata: bool,
+    pub(crate) leader_epoch: Option<i32>,
+    pub(crate) metadata: &'static str,
+}
+
+impl PartitionOffset {
+    pub(crate) const fn to_commit(self) -> OffsetToCommit<'static> {
+        let Self { topic, topic_id, partition, offset, leader_epoch, metadata } = self;
+        let (topic, topic_id) = (TOPICS[topic], TopicId::from_u128(topic_id));
+        OffsetToCommit { topic, topic_id, partition, offset, leader_epoch, metadata }
+    }
+}
+
+/// Each producer has an epoch, and a coordinator epoch, of its own.
+pub(crate) const fn transaction_end(id: i64, is_committed: bool) -> TransactionEnd {
+    let producer = Producer { id, epoch: 10 + id as i16 };
+    TransactionEnd { producer, is_committed, coordinator_epoch: 20 + id as i32 }
 }
 
 /// The type and state of a host's group.
@@ -79,13 +96,15 @@ pub(crate) enum Operation {
 }
 
 fn partition_offset() -> impl Strategy<Value = PartitionOffset> {
-    (0..2_usize, 0..3_u128, 0..2_i32, 0..100_i64, prop::bool::weighted(0.1)).prop_map(
-        |(topic, topic_id, partition, offset, has_long_metadata)| PartitionOffset {
+    let metadata = prop::sample::select(&["", "", "", "", "", "", "é", "é", "m", "too long"]);
+    (0..2_usize, 0..3_u128, 0..2_i32, 0..100_i64, prop::option::of(0..9), metadata).prop_map(
+        |(topic, topic_id, partition, offset, leader_epoch, metadata)| PartitionOffset {
             topic,
             topic_id,
             partition,
             offset,
-            has_long_metadata,
+            leader_epoch,
+            metadata,
         },
     )
 }
