@@ -38,6 +38,7 @@ mod mistakes;
     reason = "a model, written to be read"
 )]
 mod mixed_protocols;
+mod outage;
 mod own_image;
 #[cfg(feature = "share")]
 mod peer_errors;
@@ -46,7 +47,6 @@ mod refresh;
 mod regex;
 mod reported_cases;
 mod scenarios;
-#[cfg(feature = "share")]
 #[path = "../support/seed.rs"]
 mod seed;
 #[cfg(feature = "serde")]

@@ -3,7 +3,8 @@
 //! 1. The live state equals the replay of the log, whole, compacted, or as the last value of each
 //!    key in any order.
 //! 2. Member epoch ≤ assignment epoch ≤ group epoch, and none decreases while the group exists.
-//! 3. Each member has a session timer.
+//! 3. Each member has a session timer, and the fields that it has sent. A heartbeat follows the
+//!    configs of share groups, and not those of consumer groups.
 //! 4. A member gets only partitions that it subscribes to, and that were initialized.
 //! 5. No call is emitted before its record is committed. No group has an `Initialize` and a `Delete`
 //!    call outstanding at once.
@@ -21,6 +22,7 @@ mod share_host;
 
 use crate::events::{events, without_host_mistakes};
 use crate::key_table::table_records;
+use crate::outage::{self, outage};
 use crate::seed;
 use crate::share_group_host::{Host, compacted, heartbeat};
 use kafka_coordination::broker::{
@@ -28,9 +30,10 @@ use kafka_coordination::broker::{
     ShareStateRequest,
 };
 use kafka_coordination::group::share::{ShareGroupConfig, ShareGroupDescription, ShareHeartbeat};
-use kafka_coordination::group::{DeleteGroupError, GroupConfig, GroupResponse};
+use kafka_coordination::group::streams::StreamsSettings;
+use kafka_coordination::group::{DeleteGroupError, GroupConfig, GroupResponse, GroupSettings};
 use kafka_coordination::metadata::{MetadataImage as _, TopicView};
-use kafka_coordination::{ErrorCode, RequestId, TopicIdPartition};
+use kafka_coordination::{ErrorCode, RequestId, Timestamp, TopicIdPartition};
 use proptest::prelude::*;
 use share_host::ShareHost;
 use std::collections::{BTreeMap, BTreeSet};
@@ -184,10 +187,13 @@ enum Operation {
     DeleteTopic(usize),
     /// Completes one of the emitted calls, successfully or not.
     Complete(usize, bool),
+    /// A topic, and the first of the two partitions that are altered.
     Alter(usize, i32),
     DeleteOffsets(usize),
     DeleteGroup,
     Wait(i64),
+    /// Overrides the configs of share groups or not, and those of consumer groups or not.
+    Configure(bool, bool),
     Reload,
 }
 
@@ -203,6 +209,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         2 => topic().prop_map(Operation::DeleteOffsets),
         1 => Just(Operation::DeleteGroup),
         3 => prop::sample::select(&[500, 2_000, 31_000, 46_000][..]).prop_map(Operation::Wait),
+        1 => any::<(bool, bool)>().prop_map(|(share, consumer)| Operation::Configure(share, consumer)),
         1 => Just(Operation::Reload),
     ]
 }
@@ -216,8 +223,20 @@ struct Model {
     /// The requests without a response, each with the topics of a heartbeat.
     waiting: BTreeMap<RequestId, Vec<&'static str>>,
     next_id: u64,
+    settings: GroupSettings,
     /// The group at the last check, and how often it had been deleted.
     previous: Option<(ShareGroupDescription, usize)>,
+    /// The high watermark, the image's offset and the initialized partitions at the last check.
+    compared: (usize, i64, Vec<TopicIdPartition>),
+}
+
+/// The client id, the host and the rack of a member.
+fn client_fields(member_id: &str) -> [String; 3] {
+    ["client", "host", "rack"].map(|field| format!("{field}-{member_id}"))
+}
+
+fn altered_offset(partition: i32) -> i64 {
+    7 + i64::from(partition)
 }
 
 /// The partitions that the committed state of the group has as initialized.
@@ -239,12 +258,18 @@ fn initialized(host: &mut Host) -> Vec<TopicIdPartition> {
 impl Model {
     fn new() -> Self {
         let mut model = Self {
-            host: Host::new(config()),
+            host: Host::new(
+                config()
+                    .with_consumer_session_timeout_ms(9_000, (8_000, 10_000))
+                    .with_consumer_heartbeat_interval_ms(2_000, (1_000, 3_000)),
+            ),
             stored: BTreeSet::new(),
             ever_stored: BTreeSet::new(),
             waiting: BTreeMap::new(),
             next_id: 0,
+            settings: GroupSettings::default(),
             previous: None,
+            compared: Default::default(),
         };
         model.run(&Operation::AddPartitions(0, 2));
         model
@@ -257,8 +282,9 @@ impl Model {
     }
 
     fn complete(&mut self, call: ShareStateCall, succeeds: bool) {
-        for (partition, _) in call.request().partitions.iter().filter(|_| succeeds) {
+        for (partition, state) in call.request().partitions.iter().filter(|_| succeeds) {
             if call.request().operation == ShareStateOperation::Initialize {
+                assert!([-1, 0, altered_offset(partition.partition)].contains(&state.start_offset));
                 self.stored.insert(*partition);
                 self.ever_stored.insert(*partition);
             } else {
@@ -279,7 +305,10 @@ impl Model {
                 let topics: Vec<_> = topics.map(|(_, topic)| topic).collect();
                 let (id, member) = (self.request(topics.clone()), MEMBERS[member]);
                 let it = if bits == 0 { heartbeat("g", member, -1) } else { join(member, &topics) };
+                let [client_id, client_host, rack_id] = &client_fields(member);
+                let it = ShareHeartbeat { client_id, client_host, rack_id: Some(rack_id), ..it };
                 self.host.run(|shard, env| shard.share_heartbeat(id, &it, env));
+                self.check_heartbeat(id, member);
             }
             Operation::AddPartitions(topic, count) => {
                 self.next_id += 1;
@@ -298,8 +327,8 @@ impl Model {
             }
             Operation::Complete(..) => {}
             Operation::Alter(topic, partition) => {
-                let (id, topics) =
-                    (self.request(Vec::new()), [(TOPICS[topic], &[(partition, 7)][..])]);
+                let offsets = [partition, partition + 1].map(|it| (it, altered_offset(it)));
+                let (id, topics) = (self.request(Vec::new()), [(TOPICS[topic], &offsets[..])]);
                 self.host.run(|shard, env| shard.alter_share_offsets(id, "g", &topics, env));
             }
             Operation::DeleteOffsets(topic) => {
@@ -326,8 +355,29 @@ impl Model {
                 self.waiting.clear();
                 self.host.reload(self.host.records.clone());
             }
+            Operation::Configure(share, consumer) => {
+                self.settings.share_session_timeout_ms = share.then_some(45_500);
+                self.settings.share_heartbeat_interval_ms = share.then_some(6_000);
+                self.settings.consumer_session_timeout_ms = consumer.then_some(50_000);
+                self.settings.consumer_heartbeat_interval_ms = consumer.then_some(7_000);
+            }
         }
+        self.host.shard.configure("g", self.settings, StreamsSettings::default());
         self.host.run(|_, _| {});
+    }
+
+    /// Checks invariant 3 for the last request, if it has joined the member and is committed.
+    fn check_heartbeat(&mut self, request: RequestId, member_id: &str) {
+        let response = self.host.responses.iter().find(|it| it.0 == request);
+        let Some((_, GroupResponse::ShareGroupHeartbeat(Ok(response)))) = response else { return };
+        if response.member_epoch > 0 {
+            let interval_ms = self.settings.share_heartbeat_interval_ms.unwrap_or(5_000);
+            assert_eq!(response.heartbeat_interval_ms, interval_ms, "invariant 3");
+            let timeout_ms = self.settings.share_session_timeout_ms.unwrap_or(45_000);
+            let inspect = self.host.shard.coordinator().inspect();
+            let session = inspect.share_sessions().find(|it| it.1 == member_id).unwrap().2;
+            assert_eq!(session.unwrap().as_millis(), self.host.now + i64::from(timeout_ms));
+        }
     }
 
     fn check(&mut self) {
@@ -347,6 +397,10 @@ impl Model {
         assert!(inspect.share_sessions().all(|it| it.2.is_some()), "invariant 3");
         let live = self.host.shard.describe_share_group("g", &self.host.image);
         if let Ok(group) = &live {
+            for it in &group.members {
+                let fields = [&*it.client_id, &it.client_host, it.rack_id.as_ref().unwrap()];
+                assert_eq!(client_fields(&it.member_id), fields, "invariant 3");
+            }
             assert!(group.assignment_epoch <= group.epoch, "invariant 2");
             assert!(
                 group.members.iter().all(|it| it.epoch <= group.assignment_epoch),
@@ -356,6 +410,13 @@ impl Model {
         let partitions = initialized(&mut self.host);
         let committed =
             &self.host.records[..usize::try_from(self.host.log.high_watermark()).unwrap()];
+        let compared = (committed.len(), self.host.image.offset(), partitions.clone());
+        if std::mem::replace(&mut self.compared, compared) == self.compared
+            && live.as_ref().ok() == self.previous.as_ref().map(|(group, _)| group)
+        {
+            // Neither side has changed since the last comparison.
+            return;
+        }
         let table = table_records(committed, self.next_id).into_iter().cloned().collect();
         for log in [committed.to_vec(), compacted(committed), table] {
             let mut loaded = Host::new(config());
@@ -518,7 +579,7 @@ impl Cluster {
                 self.model.run(operation);
                 self.shares.time_out();
             }
-            Operation::AddPartitions(..) => self.model.run(operation),
+            Operation::AddPartitions(..) | Operation::Configure(..) => self.model.run(operation),
         }
         self.model.host.run(|_, _| {});
         self.shares.image = self.model.host.image.clone();
@@ -570,6 +631,7 @@ proptest! {
     #[test]
     fn share_groups_keep_their_invariants(
         steps in prop::collection::vec((operation(), 0..10_u8), 0..60),
+        outage in outage(),
     ) {
         let mut model = Model::new();
         for (operation, fault) in steps {
@@ -579,6 +641,9 @@ proptest! {
             prop_assert!(!model.host.holds || model.host.calls.len() <= calls, "invariant 5");
             model.check();
         }
+        let Host { shard, image, now, records, .. } = &mut model.host;
+        let (clocks, log) = ((*now, Timestamp::from_millis(*now)), records.iter().map(Some));
+        outage::Host::new(shard.coordinator(), image, clocks, None, log).survive(&outage);
         model.converge();
     }
 

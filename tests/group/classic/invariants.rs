@@ -4,6 +4,7 @@
 use crate::classic::simulation::{Fault, Op, Simulation};
 use crate::events::without_host_mistakes;
 use crate::mixed_protocols::fraction_of_cases;
+use crate::outage::{Outage, outage};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
@@ -32,12 +33,19 @@ fn operation() -> impl Strategy<Value = Op> {
     ]
 }
 
-fn run(operations: &[Op], fault: Fault, max_size: usize, seed: u64) -> Simulation {
+fn run(
+    operations: &[Op],
+    outage: Option<&Outage>,
+    fault: Fault,
+    max_size: usize,
+    seed: u64,
+) -> Simulation {
     let mut simulation = Simulation::new(fault, max_size, seed);
     without_host_mistakes(|| {
         for &operation in operations {
             simulation.apply_op(operation);
         }
+        outage.inspect(|it| simulation.survive(it));
         simulation.expire_all();
     });
     simulation
@@ -50,8 +58,9 @@ proptest! {
     fn invariants_hold_under_random_operations(
         operations in proptest::collection::vec(operation(), 1..200),
         max_size in prop_oneof![3 => Just(usize::MAX), 1 => 1_usize..5],
+        outage in outage(),
     ) {
-        run(&operations, Fault::None, max_size, 1);
+        run(&operations, Some(&outage), Fault::None, max_size, 1);
     }
 }
 
@@ -63,7 +72,7 @@ proptest! {
     fn equal_inputs_give_equal_responses(
         operations in proptest::collection::vec(operation(), 1..200),
     ) {
-        let [one, other] = [1, 77].map(|seed| run(&operations, Fault::None, usize::MAX, seed));
+        let [one, other] = [1, 77].map(|seed| run(&operations, None, Fault::None, usize::MAX, seed));
         prop_assert_eq!(one.recorded_outputs, other.recorded_outputs);
     }
 
@@ -109,7 +118,7 @@ fn injected_faults_are_detected() {
         let operations = proptest::collection::vec(operation(), 200..300);
         panics.push((0..200).find_map(|_| {
             let operations = operations.new_tree(&mut runner).unwrap().current();
-            let run = AssertUnwindSafe(|| _ = run(&operations, fault, usize::MAX, 1));
+            let run = AssertUnwindSafe(|| _ = run(&operations, None, fault, usize::MAX, 1));
             let panic = catch_unwind(run).err()?;
             Some(panic.downcast_ref::<String>().cloned().unwrap_or_default())
         }));

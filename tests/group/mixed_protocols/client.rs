@@ -214,7 +214,7 @@ impl Client {
     }
 
     /// Encodes the protocol metadata of the client's `JoinGroup` request.
-    pub(crate) fn classic_subscription(&self, image: &ClusterImage) -> Bytes {
+    pub(crate) fn classic_subscription(&self, rack_id: &str, image: &ClusterImage) -> Bytes {
         let topics = self.topics(image);
         let topics: Vec<Text<'_>> = topics.iter().map(|topic| topic.as_str().into()).collect();
         let owned = by_name(&self.consumed, image);
@@ -230,7 +230,7 @@ impl Client {
             user_data: None,
             owned: List::from(&*owned),
             generation: if self.epoch == 0 { -1 } else { self.epoch },
-            rack_id: None,
+            rack_id: Some(rack_id.into()),
         };
         let mut bytes = Vec::new();
         subscription.encode(&mut bytes).unwrap();

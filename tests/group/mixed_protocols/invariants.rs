@@ -4,6 +4,7 @@
 
 use crate::events::without_host_mistakes;
 use crate::mixed_protocols::simulation::{CLIENTS, Fault, GROUPS, Op, Simulation};
+use crate::outage::{Outage, outage};
 use kafka_coordination::group::MigrationPolicy;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
@@ -73,14 +74,15 @@ fn policy() -> impl Strategy<Value = MigrationPolicy> {
 }
 
 fn run(operations: &[Op], fault: Fault, policy: MigrationPolicy) -> Simulation {
-    run_in(Simulation::new(fault, policy, &GROUPS, 1), operations)
+    run_in(Simulation::new(fault, policy, &GROUPS, 1), operations, None)
 }
 
-fn run_in(mut simulation: Simulation, operations: &[Op]) -> Simulation {
+fn run_in(mut simulation: Simulation, operations: &[Op], outage: Option<&Outage>) -> Simulation {
     without_host_mistakes(|| {
         for &operation in operations {
             simulation.apply_op(operation);
         }
+        outage.inspect(|it| simulation.survive(it));
         simulation.converge();
     });
     simulation
@@ -99,8 +101,9 @@ proptest! {
     fn invariants_hold_under_random_operations(
         operations in proptest::collection::vec(operation(0..CLIENTS), 1..150),
         policy in policy(),
+        outage in outage(),
     ) {
-        run(&operations, Fault::None, policy);
+        run_in(Simulation::new(Fault::None, policy, &GROUPS, 1), &operations, Some(&outage));
     }
 
     /// GN-18: no integer overflows. A group at the maximum epoch rejects changes, so it need not
@@ -136,7 +139,7 @@ proptest! {
         let [one, other] = [1, 77].map(|seed| {
             let mut simulation = Simulation::new(Fault::None, policy, &GROUPS, seed);
             simulation.recorded_outputs = Some(Vec::new());
-            run_in(simulation, &operations)
+            run_in(simulation, &operations, None)
         });
         prop_assert_eq!(one.recorded_outputs, other.recorded_outputs);
     }
@@ -150,8 +153,10 @@ proptest! {
     #[test]
     fn a_small_group_converges(
         operations in proptest::collection::vec(operation(5..CLIENTS), 1..25),
+        outage in outage(),
     ) {
-        run_in(Simulation::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[1..], 1), &operations);
+        let simulation = Simulation::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[1..], 1);
+        run_in(simulation, &operations, Some(&outage));
     }
 }
 
@@ -165,6 +170,7 @@ proptest! {
     fn invariants_hold_when_a_group_migrates_between_any_two_steps(
         mut operations in proptest::collection::vec(small_group_operation(), 1..60),
         rebalance_protocol in any::<[u8; 3]>(),
+        outage in outage(),
     ) {
         // The first client owns all partitions when the others join.
         let restarts = SMALL_GROUP_CLIENTS.into_iter().zip(rebalance_protocol).map(|(client, protocol)| Op::Restart(client, protocol));
@@ -173,7 +179,7 @@ proptest! {
         let mut simulation = Simulation::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[..1], 1);
         simulation.leave_permanently(0);
         simulation.leave_permanently(4);
-        run_in(simulation, &operations);
+        run_in(simulation, &operations, Some(&outage));
     }
 }
 
@@ -241,12 +247,18 @@ fn injected_faults_are_detected() {
         (Fault::FencesAfterLostResponse, "GN-12"),
         (Fault::PartialLoad, "GN-3"),
     ];
+    // Few classic members ever have to revoke. This one owns all partitions when the others join.
+    let first_steps = [[Op::NextRequestAndFlush(0), Op::AdvanceClock(500)]; 3].concat();
+    let first_steps = [first_steps, vec![Op::Restart(2, 0), Op::Converge]].concat();
     let mut found = Vec::new();
     for (fault, _) in faults {
         let mut runner = TestRunner::deterministic();
         let operations = proptest::collection::vec(operation(0..CLIENTS), 100..150);
         found.push((0..100).find_map(|_| {
-            let operations = operations.new_tree(&mut runner).unwrap().current();
+            let mut operations = operations.new_tree(&mut runner).unwrap().current();
+            if fault == Fault::IgnoresRevocation {
+                operations.splice(..0, first_steps.iter().copied());
+            }
             let policy = MigrationPolicy::Bidirectional;
             let run = AssertUnwindSafe(|| _ = run(&operations, fault, policy));
             let panic = catch_unwind(run).err()?;

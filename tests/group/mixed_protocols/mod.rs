@@ -70,6 +70,7 @@
 //! - GP-8: a group has the config that the host has set last.
 //! - GP-9: without faults, the members become exactly the running clients, and each consumes its
 //!   target assignment. That lasts for longer than any timeout.
+//! - GP-10: a member has the fields that its own client has sent, also after a migration or a load.
 
 mod checker;
 mod client;

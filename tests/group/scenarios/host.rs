@@ -18,6 +18,8 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestam
 pub(super) const GROUP: &str = "g";
 pub(super) const REQUEST: RequestId = RequestId(1);
 pub(super) const SESSION_TIMEOUT_MS: i32 = 10_000;
+/// How far the wall clock is ahead of the monotonic one.
+pub(super) const WALL_CLOCK_LEAD_MS: i64 = 1_700_000_000_000;
 
 /// Partitions by topic.
 pub(super) type Partitions<'a> = &'a [(&'a str, &'a [i32])];
@@ -75,7 +77,7 @@ impl Host {
     ) -> Vec<GroupResponse> {
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
-            time: Timestamp::from_millis(self.now),
+            time: Timestamp::from_millis(self.now + WALL_CLOCK_LEAD_MS),
             image: &self.image,
             random: &mut self.random,
         };

@@ -1,6 +1,6 @@
 //! Loading logs that are corrupt, or compacted during the load.
 
-use super::host::{GROUP, Host, REQUEST, commit, join_heartbeat};
+use super::host::{GROUP, Host, REQUEST, WALL_CLOCK_LEAD_MS, commit, join_heartbeat};
 use kafka_coordination::group::{
     ClassicGroupState, ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupResponse, LeaveGroup,
     LeavingMember,
@@ -119,7 +119,8 @@ fn the_state_timestamp_of_a_simple_group_is_the_load_time() {
     host.advance(5_000);
     host.reload();
     let inspect = host.coordinator.inspect();
-    assert_eq!(inspect.classic().next().unwrap().changed, Some(Timestamp::from_millis(6_000)));
+    let load_time = Timestamp::from_millis(WALL_CLOCK_LEAD_MS + 6_000);
+    assert_eq!(inspect.classic().next().unwrap().changed, Some(load_time));
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use super::simulation::{CLIENTS, Fault, Op, Simulation};
 use crate::events::without_host_mistakes;
 use crate::mixed_protocols::fraction_of_cases;
+use crate::outage::{Outage, outage};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
@@ -40,7 +41,7 @@ fn operation(clients: Range<u8>) -> impl Strategy<Value = Op> {
         4 => Just(Op::CreateTopics),
         2 => any::<u8>().prop_map(Op::ChangeTopic),
         2 => any::<(u8, u8)>().prop_map(|(group, replicas)| Op::SetStandbyReplicas(group, replicas)),
-        2 => any::<(u8, u8)>().prop_map(|(group, stored)| Op::SetDescriptionEpoch(group, stored)),
+        2 => any::<(u8, u8)>().prop_map(|(group, epochs)| Op::SetDescriptionEpoch(group, epochs)),
         3 => any::<u64>().prop_map(Op::Failover),
         2 => any::<u8>().prop_map(Op::DeleteGroup),
         2 => any::<u8>().prop_map(Op::ClassicJoin),
@@ -63,11 +64,12 @@ fn batch_max_bytes() -> impl Strategy<Value = usize> {
     prop_oneof![Just(LARGE_BATCH_BYTES), 150..400_usize]
 }
 
-fn run(mut simulation: Simulation, operations: &[Op]) -> Simulation {
+fn run(mut simulation: Simulation, operations: &[Op], outage: Option<&Outage>) -> Simulation {
     without_host_mistakes(|| {
         for &operation in operations {
             simulation.apply_op(operation);
         }
+        outage.inspect(|it| simulation.survive(it));
         simulation.converge();
     });
     simulation
@@ -77,8 +79,12 @@ proptest! {
     #![proptest_config(fraction_of_cases(16))]
 
     #[test]
-    fn invariants_hold_under_random_operations(operations in operations(1..100), batch_bytes in batch_max_bytes()) {
-        run(Simulation::new(Fault::None, batch_bytes, 1), &operations);
+    fn invariants_hold_under_random_operations(
+        operations in operations(1..100),
+        batch_bytes in batch_max_bytes(),
+        outage in outage(),
+    ) {
+        run(Simulation::new(Fault::None, batch_bytes, 1), &operations, Some(&outage));
     }
 }
 
@@ -93,13 +99,14 @@ proptest! {
         starts_converged in any::<bool>(),
         operations in vec(operation(SECOND_GROUP_CLIENTS), 1..30),
         batch_bytes in batch_max_bytes(),
+        outage in outage(),
     ) {
         let mut simulation = Simulation::new(Fault::None, batch_bytes, 1);
         simulation.apply_op(Op::StopGroup(0));
         if starts_converged {
             simulation.converge();
         }
-        run(simulation, &operations);
+        run(simulation, &operations, Some(&outage));
     }
 }
 
@@ -112,7 +119,7 @@ proptest! {
         let [one, other] = [1, 77].map(|seed| {
             let mut simulation = Simulation::new(Fault::None, LARGE_BATCH_BYTES, seed);
             simulation.recorded_outputs = Some(Vec::new());
-            run(simulation, &operations).recorded_outputs
+            run(simulation, &operations, None).recorded_outputs
         });
         prop_assert_eq!(one, other);
     }
@@ -132,21 +139,28 @@ proptest! {
 /// Tests the checker: each injected fault violates an invariant.
 #[test]
 fn injected_faults_are_detected() {
-    let faults = [
-        (Fault::KeepsRunning, "GS-1:"),
-        (Fault::IgnoresProcesses, "GS-2"),
-        (Fault::SendsTasksOnce, "GS-4"),
-        (Fault::PartialLoad, "GS-5"),
-        (Fault::KeepsFailedWrite, "GS-6"),
-        (Fault::NoStandbys, "GS-10"),
-        (Fault::NoPlugin, "GS-11"),
+    use Op::{HeartbeatAndFlush, SetDescriptionEpoch, StopGroup};
+    // The last fault shows only in a rare state, which its first steps reach.
+    let faults: [(_, _, &[Op]); 7] = [
+        (Fault::KeepsRunning, "GS-1:", &[]),
+        (Fault::IgnoresProcesses, "GS-2", &[]),
+        (Fault::SendsTasksOnce, "GS-4", &[]),
+        (Fault::PartialLoad, "GS-5", &[]),
+        (Fault::KeepsFailedWrite, "GS-6", &[]),
+        (Fault::NoStandbys, "GS-10", &[]),
+        (
+            Fault::NoPlugin,
+            "GS-11",
+            &[HeartbeatAndFlush(5), SetDescriptionEpoch(1, 2), StopGroup(1)],
+        ),
     ];
-    for (fault, invariant) in faults {
+    for (fault, invariant, first_steps) in faults {
         let mut runner = TestRunner::deterministic();
         let is_detected = (0..200).any(|_| {
             let operations = operations(10..40).new_tree(&mut runner).unwrap().current();
+            let operations = [first_steps, &operations].concat();
             let run = AssertUnwindSafe(|| {
-                _ = run(Simulation::new(fault, LARGE_BATCH_BYTES, 1), &operations);
+                _ = run(Simulation::new(fault, LARGE_BATCH_BYTES, 1), &operations, None);
             });
             let panic = catch_unwind(run).err();
             panic.is_some_and(|it| {

@@ -8,6 +8,7 @@ mod requests;
 use crate::classic::checker::Checker;
 use crate::classic::snapshot::{CallSummary, Snapshot};
 use crate::late_writes::WriteHistory;
+use crate::outage::{self, Outage};
 use bytes::Bytes;
 use kafka_coordination::group::{
     ClassicGroupError, ClassicGroupState, GroupConfig, GroupCoordinator, GroupEnv, GroupOutput,
@@ -171,6 +172,16 @@ impl Simulation {
         simulation
     }
 
+    const fn wall_time(&self) -> Timestamp {
+        Timestamp::from_millis(self.now + 1_700_000_000_000)
+    }
+
+    pub(crate) fn survive(&self, outage: &Outage) {
+        let (clocks, log) = ((self.now, self.wall_time()), self.log.iter().map(Some));
+        outage::Host::new(&self.coordinator, &self.image, clocks, self.in_flight.as_ref(), log)
+            .survive(outage);
+    }
+
     fn snapshots(&mut self) -> BTreeMap<String, Snapshot> {
         let groups = self.coordinator.inspect();
         groups.classic().map(|group| (group.group_id.to_owned(), Snapshot::of(&group))).collect()
@@ -188,7 +199,7 @@ impl Simulation {
             (self.now, INITIAL_DELAY_MS.into(), self.has_late_timers);
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
-            time: Timestamp::from_millis(self.now),
+            time: self.wall_time(),
             image: &self.image,
             random: &mut SeededRandom::new(self.rng_seed),
         };

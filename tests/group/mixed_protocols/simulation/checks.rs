@@ -2,7 +2,10 @@
 //! defines the labels GN-n and GM-n.
 
 use super::log::replay;
-use super::{GROUPS, REBALANCE_TIMEOUT_MS, SESSION_TIMEOUT_MS, Simulation, group_of};
+use super::{
+    CLIENTS, GROUPS, SESSION_TIMEOUT_MS, Simulation, classic_session_timeout_ms, client_fields,
+    group_of, instance_of, rebalance_timeout_ms,
+};
 use crate::mixed_protocols::checker;
 use crate::mixed_protocols::client::{RebalanceProtocol, read_assignment};
 use crate::mixed_protocols::snapshot::{Snapshot, deadlines, groups, offsets};
@@ -35,19 +38,50 @@ impl Simulation {
             return;
         }
         self.compared_log_end = self.log.len();
+        self.check_client_fields(after);
         checker::check_listing(&self.coordinator, &self.image);
         // A group is not downgraded soon after the log has rejected an oversized write.
         if !self.has_small_batches {
             checker::check_group_types(after, self.policy);
         }
-        let mut log_replay = self.log_replay.clone();
-        self.unappended().iter().for_each(|entry| replay(&mut log_replay, None, entry));
-        self.compare(after, &groups(&mut log_replay, &self.image), "its log");
+        let unappended = self.unappended();
+        let mut copy = (!unappended.is_empty()).then(|| self.log_replay.clone());
+        let log_replay = copy.as_mut().unwrap_or(&mut self.log_replay);
+        for entry in &unappended {
+            replay(log_replay, None, entry);
+        }
+        let (log_groups, log_offsets) = (groups(log_replay, &self.image), offsets(log_replay));
+        self.compare(after, &log_groups, "its log");
         assert_eq!(
             offsets(&mut self.coordinator),
-            offsets(&mut log_replay),
+            log_offsets,
             "GN-3, GM-5: offsets and their log"
         );
+    }
+
+    /// GP-10. A member's client id tells its client.
+    fn check_client_fields(&self, groups: &BTreeMap<String, Snapshot>) {
+        let client_of = |client_id: &str, client_host: &str, instance_id: Option<&str>| {
+            let client: usize = client_id.trim_start_matches("client-").parse().expect("GP-10");
+            let [_, host, rack_id] = client_fields(client);
+            assert_eq!((client_host, instance_id), (&*host, instance_of(client)), "GP-10");
+            (client, rack_id)
+        };
+        for (id, group) in groups {
+            if let Snapshot::Consumer(group, members) = group {
+                for (it, member) in group.members.iter().zip(members) {
+                    let (client, rack_id) =
+                        client_of(&it.client_id, &it.client_host, it.instance_id.as_deref());
+                    assert_eq!(it.rack_id.as_deref(), Some(&*rack_id), "GP-10");
+                    let is_own = |it: &(i32, _)| it.0 == classic_session_timeout_ms(client);
+                    assert!(member.classic.as_ref().is_none_or(is_own), "GP-10: {member:?}");
+                }
+            } else if let Ok(group) = self.coordinator.describe(id) {
+                group
+                    .members()
+                    .for_each(|it| _ = client_of(it.client_id, it.client_host, it.instance_id));
+            }
+        }
     }
 
     /// GN-3, GM-9: groups equal the replay of the log.
@@ -154,8 +188,16 @@ impl Simulation {
             }
             self.last_request_pre_migration = self.request_count;
             if before.epoch_and_size().1 > 0 {
-                let restarted_deadlines = [SESSION_TIMEOUT_MS, REBALANCE_TIMEOUT_MS]
-                    .map(|ms| self.now.saturating_add(ms.into()));
+                let clients = (0..CLIENTS).filter(|&client| group_of(client) == id);
+                let timeouts = clients.flat_map(|client| {
+                    [
+                        SESSION_TIMEOUT_MS,
+                        classic_session_timeout_ms(client),
+                        rebalance_timeout_ms(client),
+                    ]
+                });
+                let restarted_deadlines: Vec<_> =
+                    timeouts.map(|ms| self.now.saturating_add(ms.into())).collect();
                 for at in deadlines(&mut self.coordinator, id) {
                     assert!(
                         restarted_deadlines.contains(&at),

@@ -82,6 +82,10 @@ impl Simulation {
             && self.misassigned_partition(&members).is_none()
     }
 
+    fn all_match_plain_model(&self) -> bool {
+        self.active_groups.iter().all(|id| self.matches_plain_model(id))
+    }
+
     /// GP-9: runs the clients without faults until the groups have matched the plain model for a
     /// whole session timeout. Unlike in `converge`, a stopped client stays away: the rebalance for
     /// it would hide that an earlier one was missed.
@@ -93,11 +97,10 @@ impl Simulation {
         let (start, mut since) = (self.now, self.now);
         while self.now - since <= SESSION_TIMEOUT_MS.into() {
             assert!(self.now - start < 90_000, "GP-9: {:?}\n{:?}", self.groups, self.clients);
-            let matches = |it: &Self| it.active_groups.iter().all(|id| it.matches_plain_model(id));
-            let has_matched = matches(self);
+            let has_matched = self.all_match_plain_model();
             // A client must send two requests within its rebalance timeout.
             self.round(if has_matched { 4_100 } else { 2_000 });
-            if !has_matched || !matches(self) {
+            if !has_matched || !self.all_match_plain_model() {
                 since = self.now;
             }
         }
@@ -116,7 +119,11 @@ impl Simulation {
             client.in_flight_request = None;
             client.sends_full_heartbeat = true;
         }
-        self.stabilize(30);
+        let start = self.now;
+        while self.now - start < 45_000 {
+            // In a stable group, more heartbeats would check nothing more.
+            self.round(if self.all_match_plain_model() { 4_100 } else { 1_500 });
+        }
         checker::check_log(&self.records());
         self.check_offsets();
         let groups = &self.groups;

@@ -17,6 +17,7 @@ use crate::mixed_protocols::checker;
 use crate::mixed_protocols::client::{Client, RebalanceProtocol, SUBSCRIPTIONS};
 use crate::mixed_protocols::plain_offsets::PlainOffsets;
 use crate::mixed_protocols::snapshot::{Snapshot, groups};
+use crate::outage::{self, Outage};
 use kafka_coordination::group::{
     GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse, GroupWrite,
     GroupWriteKind, MigrationPolicy,
@@ -141,7 +142,6 @@ const PROTOCOLS: [RebalanceProtocol; 4] = [
 ];
 const JOIN_VERSIONS: [i16; CLIENTS] = [9, 8, 9, 3, 9, 9, 5];
 const SESSION_TIMEOUT_MS: i32 = 12_000;
-const REBALANCE_TIMEOUT_MS: i32 = 9_000;
 const COMMIT_TIMEOUT_MS: i64 = 5_000;
 
 const fn group_of(client: usize) -> &'static str {
@@ -152,6 +152,19 @@ const fn group_of(client: usize) -> &'static str {
 /// second has one.
 fn instance_of(client: usize) -> Option<&'static str> {
     [Some("i0"), Some("i1"), None, None, None, Some("i0"), None][client]
+}
+
+/// The client id, the host and the rack of a client. All differ, as do the timeouts below.
+fn client_fields(client: usize) -> [String; 3] {
+    ["client-", "/10.0.0.", "rack-"].map(|prefix| format!("{prefix}{client}"))
+}
+
+const fn rebalance_timeout_ms(client: usize) -> i32 {
+    9_000 + client as i32
+}
+
+const fn classic_session_timeout_ms(client: usize) -> i32 {
+    SESSION_TIMEOUT_MS - 1 - client as i32
 }
 
 #[derive(Clone)]
@@ -311,7 +324,14 @@ impl Simulation {
     }
 
     const fn wall_time(&self) -> Timestamp {
-        Timestamp::from_millis(self.now.saturating_add(self.clock_skew_ms))
+        Timestamp::from_millis(self.now.saturating_add(1_700_000_000_000 + self.clock_skew_ms))
+    }
+
+    pub(crate) fn survive(&self, outage: &Outage) {
+        let log = self.log.iter().map(|(kind, it)| (*kind == GroupWriteKind::Plain).then_some(it));
+        let clocks = (self.now, self.wall_time());
+        outage::Host::new(&self.coordinator, &self.image, clocks, self.in_flight.as_ref(), log)
+            .survive(outage);
     }
 
     /// Calls the coordinator and executes its effects. Returns the responses.

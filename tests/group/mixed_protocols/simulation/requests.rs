@@ -1,8 +1,8 @@
 //! Valid and invalid requests of clients and administrators.
 
 use super::{
-    CLIENTS, Fault, JOIN_VERSIONS, Op, PROTOCOLS, REBALANCE_TIMEOUT_MS, SESSION_TIMEOUT_MS,
-    Simulation, group_of, instance_of,
+    CLIENTS, Fault, JOIN_VERSIONS, Op, PROTOCOLS, Simulation, classic_session_timeout_ms,
+    client_fields, group_of, instance_of, rebalance_timeout_ms,
 };
 use crate::mixed_protocols::client::{Phase, RebalanceProtocol, SUBSCRIPTIONS, assign_as_leader};
 use kafka_coordination::group::{
@@ -42,13 +42,18 @@ impl Simulation {
         let consumed: Vec<(TopicId, &[i32])> =
             consumed.iter().map(|(id, it)| (*id, &**it)).collect();
         let (topics, regex) = SUBSCRIPTIONS[client.subscription];
+        let [client_id, client_host, rack_id] = &client_fields(client_index);
         let heartbeat = ConsumerHeartbeat {
             group_id: group_of(client_index),
             member_id: &client.member_id,
             member_epoch: epoch,
             instance_id: instance_of(client_index),
-            rack_id: None,
-            rebalance_timeout_ms: if sends_full_heartbeat { REBALANCE_TIMEOUT_MS } else { -1 },
+            rack_id: sends_full_heartbeat.then_some(rack_id),
+            rebalance_timeout_ms: if sends_full_heartbeat {
+                rebalance_timeout_ms(client_index)
+            } else {
+                -1
+            },
             topics: sends_full_heartbeat.then_some(topics),
             expression: sends_full_heartbeat
                 .then_some(TopicExpression { text: regex, compiles: true }),
@@ -57,8 +62,8 @@ impl Simulation {
                 .copied()
                 .filter(|_| sends_full_heartbeat),
             owned: (sends_full_heartbeat || has_new_assignment).then_some(&consumed),
-            client_id: "c",
-            client_host: "/10.0.0.1",
+            client_id,
+            client_host,
             version: 1,
         };
         let response =
@@ -78,7 +83,8 @@ impl Simulation {
         }
         client.joined_topics = client.topics(&self.image);
         let client = client.clone();
-        let metadata = client.classic_subscription(&self.image);
+        let [client_id, client_host, rack_id] = &client_fields(client_index);
+        let metadata = client.classic_subscription(rack_id, &self.image);
         let mut protocols = [("sticky", &metadata), ("range", &metadata)];
         if client.rebalance_protocol == RebalanceProtocol::Eager {
             protocols.reverse();
@@ -89,10 +95,10 @@ impl Simulation {
             group_id: group_of(client_index),
             member_id: &client.member_id,
             instance_id: instance_of(client_index),
-            client_id: "c",
-            client_host: "/10.0.0.1",
-            session_timeout_ms: SESSION_TIMEOUT_MS,
-            rebalance_timeout_ms: REBALANCE_TIMEOUT_MS,
+            client_id,
+            client_host,
+            session_timeout_ms: classic_session_timeout_ms(client_index),
+            rebalance_timeout_ms: rebalance_timeout_ms(client_index),
             protocol_type: "consumer",
             protocols: &protocols,
         };

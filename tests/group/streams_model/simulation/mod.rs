@@ -11,6 +11,7 @@ use super::checker::{self, Groups, clear_unpersisted_state, deadlines, groups, w
 use super::client::Client;
 use crate::late_writes::WriteHistory;
 use crate::mixed_protocols::Record;
+use crate::outage::{self, Outage};
 use kafka_coordination::group::assignor::AssignorError;
 use kafka_coordination::group::streams::assignor::{
     StickyTaskAssignor, TaskAssignment, TaskAssignor, TaskGroupSpec,
@@ -85,7 +86,8 @@ pub(super) enum Op {
     ChangeTopic(u8),
     /// A group's `streams.num.standby.replicas` is set.
     SetStandbyReplicas(u8, u8),
-    /// Sets a group's stored topology description epoch to -2, -1 or 0.
+    /// Sets the topology description epochs of a group, or of both. The second value has them as
+    /// digits in base 3.
     SetDescriptionEpoch(u8, u8),
     /// Another broker loads the log. The value selects where the log is truncated, and the records
     /// that compaction has removed.
@@ -217,7 +219,7 @@ impl Simulation {
             topics_to_create: BTreeMap::new(),
             standbys: [1; GROUPS.len()],
             now: 1_000_000,
-            clock_skew_ms: 0,
+            clock_skew_ms: 1_700_000_000_000,
             is_near_max_epoch: false,
             log: Vec::new(),
             uncommitted_end_offsets: Vec::new(),
@@ -290,11 +292,21 @@ impl Simulation {
                 self.standbys[group(index)] = usize::from(replicas) % (STANDBYS_MAX + 1);
                 self.configure_standbys();
             }
-            Op::SetDescriptionEpoch(index, stored) => {
-                let epochs = DescriptionEpochs { stored: i32::from(stored % 3) - 2, failed: -1 };
-                self.call(CallKind::WriteDescriptionEpochs, |it, env| {
-                    it.write_description_epochs(0, &[(GROUPS[group(index)], epochs)], env);
+            Op::SetDescriptionEpoch(index, digits) => {
+                let digit = |place| i32::from(digits / 3_u8.pow(place) % 3);
+                let groups = [(group(index), 0), (1 - group(index), 2)].map(|(group, place)| {
+                    let (stored, failed) = (digit(place) - 2, digit(place + 1) - 1);
+                    (GROUPS[group], DescriptionEpochs { stored, failed })
                 });
+                let groups = &groups[..=usize::from(index / 128)];
+                self.call(CallKind::WriteDescriptionEpochs, |it, env| {
+                    it.write_description_epochs(0, groups, env);
+                });
+                for &(id, epochs) in groups {
+                    let stored =
+                        self.current_groups.get(id).map(|it| it.description.topology_epochs);
+                    assert!(stored.is_none_or(|it| it.description == epochs), "GS-11: {stored:?}");
+                }
             }
             Op::Failover(selector) => self.fail_over(selector),
             Op::BeginLoad(selector) => self.begin_load(selector),
@@ -327,6 +339,16 @@ impl Simulation {
         gaps.into_iter().find_map(|(is_in, gap)| is_in.then_some(gap))
     }
 
+    const fn wall_time(&self) -> Timestamp {
+        Timestamp::from_millis(self.now.saturating_add(self.clock_skew_ms))
+    }
+
+    pub(super) fn survive(&self, outage: &Outage) {
+        let (clocks, log) = ((self.now, self.wall_time()), self.log.iter().map(Some));
+        outage::Host::new(&self.coordinator, &self.image, clocks, self.in_flight.as_ref(), log)
+            .survive(outage);
+    }
+
     fn request_id(&mut self) -> RequestId {
         self.last_id += 1;
         self.open_requests.insert(self.last_id);
@@ -340,7 +362,7 @@ impl Simulation {
     ) -> Vec<(u64, GroupResponse)> {
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
-            time: Timestamp::from_millis(self.now.saturating_add(self.clock_skew_ms)),
+            time: self.wall_time(),
             image: &self.image,
             random: &mut SeededRandom::new(self.last_id),
         };
