@@ -2,6 +2,7 @@
 
 use super::warnings;
 use crate::events::host_mistakes;
+use kafka_coordination::broker::GroupShard;
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, OffsetToCommit, Offsets, OffsetsConfig, OffsetsEffect,
 };
@@ -100,6 +101,17 @@ fn a_replay_after_loaded_at_is_named_once() {
         assert_eq!(mistakes, is_mistake.then_some(NEW_COORDINATOR).as_slice());
         assert!(!groups.has_offsets("g"));
     }
+}
+
+/// The host of a shard does not call `loaded_at`, and the shard itself warns of its load.
+#[test]
+fn only_a_coordinator_outside_of_a_shard_warns_of_a_stalled_load() {
+    let mut shard = GroupShard::new(GroupConfig::default(), 0);
+    let groups = [shard.coordinator(), &mut GroupCoordinator::new(GroupConfig::default())];
+    let has_warned = groups.map(|groups| {
+        !warnings(|| (0..60).for_each(|second| _ = commit(groups, 1_000 * second))).is_empty()
+    });
+    assert_eq!(has_warned, [false, true]);
 }
 
 #[test]
