@@ -17,7 +17,7 @@ use kafka_coordination::topology::{Fencing, Plugin, TopologyConfig};
 use kafka_coordination::{
     ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId, TopicPartition,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 pub(super) const GROUP: &str = "words";
@@ -52,11 +52,13 @@ impl Log {
         self.state.high_watermark() > before
     }
 
+    fn is_committed(&self, batch: &RecordBatch<'_>) -> bool {
+        batch.header().base_offset < self.state.high_watermark().max(self.epoch_start_offset)
+    }
+
     /// The batches that the next leader has.
     fn surviving_batches(&self, keeps_uncommitted: bool) -> Vec<Vec<u8>> {
-        let committed = self.state.high_watermark().max(self.epoch_start_offset);
-        let kept =
-            self.read().filter(|it| keeps_uncommitted || it.header().base_offset < committed);
+        let kept = self.read().filter(|it| keeps_uncommitted || self.is_committed(it));
         kept.map(|it| it.bytes().to_vec()).collect()
     }
 
@@ -369,10 +371,9 @@ impl Cluster {
     }
 
     /// The groups that have a description in these batches of the topic.
-    fn stored_in(batches: &[Vec<u8>]) -> Vec<String> {
+    fn stored_in(batches: &[RecordBatch<'_>]) -> Vec<String> {
         let mut has_value = BTreeMap::new();
-        let batches = batches.iter().map(|bytes| RecordBatch::read(bytes).unwrap());
-        for batch in batches.filter(|it| it.header().producer_id == PRODUCER_ID) {
+        for batch in batches.iter().filter(|it| it.header().producer_id == PRODUCER_ID) {
             for record in batch.records().unwrap().map(Result::unwrap) {
                 let key = str::from_utf8(record.key.unwrap()).unwrap();
                 has_value.extend(key.strip_prefix("group:").map(|id| (id, record.value.is_some())));
@@ -383,7 +384,7 @@ impl Cluster {
 
     /// The groups that have a description in the leader's log.
     pub(super) fn stored(&self) -> Vec<String> {
-        Self::stored_in(self.leader.as_ref().map_or(&[], |leader| &leader.log.batches))
+        Self::stored_in(&self.leader.iter().flat_map(|it| it.log.read()).collect::<Vec<_>>())
     }
 
     /// The stored topology epoch in the record of [`GROUP`], or `None` if the group is gone.
@@ -397,8 +398,10 @@ impl Cluster {
     pub(super) fn check_invariants(&mut self) {
         let stored_epoch = self.stored_epoch();
         let Some(leader) = self.leader.as_ref().filter(|_| !self.may_differ) else { return };
-        for batches in [&leader.log.surviving_batches(false), &leader.log.batches] {
-            let is_stored = Self::stored_in(batches).contains(&GROUP.into());
+        let batches: Vec<_> = leader.log.read().collect();
+        let committed = batches.partition_point(|it| leader.log.is_committed(it));
+        for count in BTreeSet::from([committed, batches.len()]) {
+            let is_stored = Self::stored_in(&batches[..count]).contains(&GROUP.into());
             match stored_epoch {
                 None | Some(-1) => assert!(!is_stored, "a description is leaked"),
                 Some(0..) => assert!(is_stored, "a description is lost"),
