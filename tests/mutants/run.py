@@ -42,7 +42,9 @@ def list_mutants(suite: Suite, *options: str) -> list[Mutant]:
 def list_changed_mutants(suite: Suite, mutants: list[Mutant], revision: str) -> list[Mutant]:
     diff = suite.directory / "changes.diff"
     files = {it.file for it in mutants}
-    diff.write_bytes(subprocess.check_output(["git", "diff", "--unified=0", revision, "--", *files], cwd=ROOT))
+    # cargo-mutants refuses a diff that does not match its files, and those lack the modules that the suite leaves out.
+    command = ["git", f"--work-tree={suite.crate}", "diff", "--unified=0", revision, "--", *files]
+    diff.write_bytes(subprocess.check_output(command, cwd=ROOT))
     return list_mutants(suite, f"--in-diff={diff}")
 
 

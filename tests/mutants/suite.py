@@ -66,6 +66,8 @@ class Suite:
         return {
             **({"PROPTEST_CASES": str(self.cases)} if self.cases else {}),
             **({"STORAGE_SEEDS": str(self.seeds)} if self.seeds else {}),
+            # Without a seed, the tests run only a part of their cases.
+            "PROPTEST_RNG_SEED": "0",
             **os.environ,
             "CARGO_INCREMENTAL": "1",
             "CARGO_TARGET_DIR": str(self.directory / "target"),
