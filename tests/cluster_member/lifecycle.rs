@@ -30,7 +30,7 @@ fn config() -> LifecycleConfig {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+    #![proptest_config(crate::seed::cases(256))]
 
     #[test]
     fn the_lifecycle_invariants_hold_for_any_inputs(

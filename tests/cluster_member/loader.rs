@@ -154,7 +154,7 @@ fn replicas(image: &ClusterImage) -> Replicas {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+    #![proptest_config(crate::seed::cases(256))]
 
     /// CM-1 to CM-4, CM-6 and CM-7 of the table above. The log is split into batches and image
     /// publications at random, and some batches arrive as snapshots.

@@ -20,5 +20,7 @@ mod lifecycle;
 mod loader;
 #[path = "../support/metadata_log.rs"]
 mod metadata_log;
+#[path = "../support/seed.rs"]
+mod seed;
 #[cfg(feature = "wire")]
 mod wire;

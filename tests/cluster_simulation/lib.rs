@@ -80,14 +80,15 @@ fn clusters_keep_their_invariants() {
         return assert_eq!(run(seed, None, None).violation, None);
     }
     let end = env_number("CLUSTER_SECONDS").map(|it| Instant::now() + Duration::from_secs(it));
-    let count = env_number("CLUSTER_SEEDS").unwrap_or_else(|| end.map_or(SEEDS, |_| 1 << 24));
+    let count = env_number("CLUSTER_SEEDS")
+        .unwrap_or_else(|| end.map_or_else(|| seed::scaled(SEEDS), |_| 1 << 24));
     let (mut coverage, mut runs, mut events, mut failed) = (Coverage::new(), 0, 0, Vec::new());
     let workload = std::env::var("CLUSTER_WORKLOAD").ok();
     let is_selected = |seed: &u64| {
         let picked = ScenarioConfig::new(None, &mut Rng(SeededRandom::new(*seed))).workload;
         workload.as_ref().is_none_or(|name| *name == format!("{picked:?}"))
     };
-    for seed in seed::seeds(count)
+    for seed in seed::exact_seeds(count)
         .filter(is_selected)
         .take_while(|_| end.is_none_or(|end| Instant::now() < end))
     {

@@ -4,7 +4,7 @@
 use crate::choices::Choices;
 use crate::host_image::{BROKERS, HostImage, NAMES};
 use crate::reference::{self, sort_names};
-use crate::seed::{cases, seeds};
+use crate::seed::{cases, exact_seeds, seeds};
 use kafka_coordination::TopicName;
 use kafka_coordination::group::{GroupSubscription, Subscriptions, SubscriptionsError, TopicHash};
 use std::collections::{BTreeMap, BTreeSet};
@@ -345,7 +345,7 @@ fn run(seed: u64, hash_seed: u64) -> Host {
 
 #[test]
 fn calls_in_any_order_agree_with_plain_maps() {
-    for seed in seeds(cases(256).cases.into()) {
+    for seed in exact_seeds(cases(256).cases.into()) {
         run(seed, seed);
     }
 }

@@ -4,7 +4,7 @@ use crate::operations::run_input;
 use proptest::prelude::*;
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 4096, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { max_shrink_iters: 4096, ..crate::seed::cases(256) })]
     #[test]
     fn a_replica_keeps_its_invariants_under_any_input(bytes in prop::collection::vec(any::<u8>(), 0..3_000)) {
         run_input(&bytes);

@@ -2,7 +2,7 @@
 
 use crate::host::{ACKS_ALL, Host};
 use crate::operations;
-use crate::seed::{cases, seeds};
+use crate::seed::{cases, exact_seeds};
 use kafka_coordination::{Random, SeededRandom};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -64,7 +64,7 @@ proptest! {
 #[test]
 fn the_random_operations_cover_every_outcome() {
     let mut covered = BTreeSet::new();
-    for seed in seeds(100) {
+    for seed in exact_seeds(100) {
         let mut random = SeededRandom::new(seed);
         let bytes: Vec<u8> = (0..4_000)
             .map(|_| Random::below(&mut random, NonZeroU32::MAX).to_le_bytes()[0])

@@ -94,7 +94,8 @@ fn env_number(variable: &str) -> Option<u64> {
 /// The seeds to run: as many as `SIMULATION_SEEDS` says, or else `default_count`.
 fn seeds_to_run(default_count: u64) -> Range<u64> {
     let count = env_number("SIMULATION_SEEDS").unwrap_or(default_count);
-    let first = env_number("SIMULATION_FIRST_SEED").unwrap_or_else(|| seed::seeds(count).start);
+    let first =
+        env_number("SIMULATION_FIRST_SEED").unwrap_or_else(|| seed::exact_seeds(count).start);
     first..first + count
 }
 
@@ -152,7 +153,7 @@ fn clusters_keep_their_invariants() {
         }
         return;
     }
-    let Range { start: first, end } = seeds_to_run(DEFAULT_SEEDS);
+    let Range { start: first, end } = seeds_to_run(seed::scaled(DEFAULT_SEEDS));
     let seeds = end - first;
     let (mut commits, mut stuck, mut recovery_ms) = (0, 0, 0);
     let mut coverage = Coverage::default();
@@ -211,7 +212,7 @@ fn clusters_commit_while_faults_last() {
     }
     let mut by_kind: BTreeMap<FaultKind, Vec<Progress>> = BTreeMap::new();
     let mut failures = Failures::default();
-    for seed in seeds_to_run(FaultKind::ALL.len() as u64) {
+    for seed in seeds_to_run(seed::scaled(FaultKind::ALL.len() as u64)) {
         let kind = FaultKind::of(seed);
         let result = run_with_lasting_faults(seed, false).0.and_then(|progress| {
             let result = progress.check(kind);

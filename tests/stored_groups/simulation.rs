@@ -10,7 +10,7 @@ use crate::consumer::{
 };
 use crate::disk::{Coverage, FAULT, count};
 use crate::events::without_host_mistakes;
-use crate::seed::{seeds, storage_seeds};
+use crate::seed::{exact_seeds, storage_seeds};
 use crate::topics::Change;
 use kafka_coordination::metadata::{ClusterImage, MetadataImage};
 use kafka_coordination::wire::kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -305,7 +305,7 @@ fn planted_mistakes_are_found() {
         (Mistake::ReportsFailureAsSuccess, &[LOST_COMMIT]),
     ] {
         let shows = |error: String| symptoms.iter().any(|symptom| error.starts_with(symptom));
-        let runs = seeds(200)
+        let runs = exact_seeds(200)
             .position(|it| run(it, Some(mistake), &Coverage::default()).is_err_and(shows));
         println!("{mistake:?}: after {runs:?} runs");
         assert!(runs.is_some(), "{mistake:?} is not found");

@@ -1,6 +1,6 @@
 //! Under any failure, a `read_committed` consumer sees all records of a transaction or none.
 
-use crate::seed::seeds;
+use crate::seed::{exact_seeds, scaled};
 use crate::simulation::{Bug, Simulation};
 use kafka_coordination::TransactionVersion;
 use std::panic::catch_unwind;
@@ -9,7 +9,8 @@ use std::panic::catch_unwind;
 const RUNS_VARIABLE: &str = "TRANSACTION_SEEDS";
 
 fn runs() -> u64 {
-    std::env::var(RUNS_VARIABLE).ok().and_then(|runs| runs.parse().ok()).unwrap_or(400)
+    let requested = std::env::var(RUNS_VARIABLE).ok().and_then(|runs| runs.parse().ok());
+    requested.unwrap_or_else(|| scaled(400))
 }
 
 fn run(seed: u64, version: TransactionVersion, bug: Bug) {
@@ -23,7 +24,7 @@ fn run(seed: u64, version: TransactionVersion, bug: Bug) {
 
 #[test]
 fn transactions_are_atomic_under_any_failure() {
-    for seed in seeds(runs()) {
+    for seed in exact_seeds(runs()) {
         for version in [TransactionVersion::V0, TransactionVersion::V1, TransactionVersion::V2] {
             let result = catch_unwind(|| run(seed, version, Bug::None));
             assert!(result.is_ok(), "seed {seed}, transaction version {}", version.level());

@@ -656,7 +656,7 @@ fn entries() -> impl Strategy<Value = TransactionEntry> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(200))]
+    #![proptest_config(crate::seed::cases(200))]
 
     /// TX-19: records round-trip through encoding and decoding. Version 0 of the record lacks three
     /// fields.

@@ -4,7 +4,7 @@ use super::fixtures::three_records;
 use super::host::{Host, OFFSETS, ORDERS, ROOM, group_shard, record};
 use crate::assert_logs;
 use crate::replica::{NOW, validated};
-use crate::seed::seeds;
+use crate::seed::{exact_seeds, scaled};
 use bytes::Bytes;
 use core::num::NonZeroU32;
 use kafka_coordination::ErrorCode::{
@@ -298,7 +298,7 @@ fn closing_a_replaced_log_leaves_its_successor_open() {
 /// One write in ten fails. Half of these reach the storage.
 #[test]
 fn each_acknowledged_record_is_stored_once_through_failed_writes() {
-    for (seed, acks) in seeds(6).zip([1, -1].into_iter().cycle()) {
+    for (seed, acks) in exact_seeds(2 * scaled(3)).zip([1, -1].into_iter().cycle()) {
         let (mut host, mut random) = (Host::new(ROOM), SeededRandom::new(seed));
         let mut below = |bound| random.below(NonZeroU32::new(bound).unwrap());
         let (mut sequences, mut acknowledged) = ([0; 4], Vec::new());

@@ -265,7 +265,7 @@ fn a_compaction_between_the_size_and_the_read_is_no_fault() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(crate::seed::cases(256))]
 
     #[test]
     fn reads_by_sizes_in_turn_give_the_response_of_direct_reads(

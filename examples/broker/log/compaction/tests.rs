@@ -47,7 +47,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(crate::log::tests::seed::cases(256))]
 
     /// In memory, with each codec and with a small offset map. The simulation has the logs on disk.
     #[test]

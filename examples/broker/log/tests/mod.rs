@@ -11,5 +11,5 @@ mod retention;
 mod retries;
 mod search;
 #[path = "../../../../tests/support/seed.rs"]
-mod seed;
+pub(crate) mod seed;
 pub(super) mod simulation;

@@ -456,7 +456,7 @@ fn forged_records_do_not_grow_the_index_beyond_the_limit() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(crate::log::tests::seed::cases(256))]
 
     #[test]
     fn the_invariants_hold_under_random_overlaps_and_failures(

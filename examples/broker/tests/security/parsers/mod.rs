@@ -22,7 +22,7 @@ const VALID: &[&[u8]] = &[
 ];
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(crate::log::tests::seed::cases(2_000))]
 
     #[test]
     fn edited_inputs_are_refused_or_parse_again(
