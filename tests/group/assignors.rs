@@ -261,6 +261,8 @@ fn all_groups() -> impl Strategy<Value = Group> {
 }
 
 proptest! {
+    #![proptest_config(crate::seed::cases(256))]
+
     #[test]
     fn uniform_equals_the_model_for_homogeneous_subscriptions(group in groups(Same)) {
         prop_assert_eq!(group.uniform(), model::uniform(&group).assignments);

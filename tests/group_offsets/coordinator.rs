@@ -1,7 +1,8 @@
 //! Offsets inside `GroupCoordinator`, which tracks group membership itself.
 
 use crate::host::{METADATA_MAX, RETENTION_MS};
-use crate::operation::{Operation, cases, operations, transaction_end};
+use crate::operation::{Operation, operations, transaction_end};
+use crate::seed::cases;
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
     OffsetToFetch, Offsets, OffsetsAnswer, OffsetsConfig, OffsetsEffect,

@@ -5,7 +5,8 @@
 //! not depend on other groups) in `group/scenarios/committed_reads.rs`.
 
 use crate::host::{Fault, Host};
-use crate::operation::{cases, operations};
+use crate::operation::operations;
+use crate::seed::cases;
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, OffsetToCommit, Offsets, OffsetsAnswer, OffsetsConfig, OffsetsEffect,
 };

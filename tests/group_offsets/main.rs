@@ -39,3 +39,5 @@ mod late_writes;
 mod limits;
 mod model;
 mod operation;
+#[path = "../support/seed.rs"]
+mod seed;

@@ -164,10 +164,3 @@ pub(crate) fn operations() -> impl Strategy<Value = Vec<Operation>> {
     let steps = prop_oneof![20 => vec(operation(), 1), 1 => failed_expiration];
     vec(steps, 1..60).prop_map(|it| it.concat())
 }
-
-/// The given number of cases, unless `PROPTEST_CASES` is set.
-pub(crate) fn cases(cases: u32) -> ProptestConfig {
-    let requested = std::env::var("PROPTEST_CASES").ok();
-    let cases = requested.and_then(|it| it.parse().ok()).unwrap_or(cases);
-    ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(cases) }
-}

@@ -90,8 +90,8 @@ fn run_in(mut simulation: Simulation, operations: &[Op], outage: Option<&Outage>
 
 /// Runs `1 / divisor` of the default number of cases, which `PROPTEST_CASES` overrides.
 pub(crate) fn fraction_of_cases(divisor: u32) -> Config {
-    let default_config = Config::default();
-    Config { cases: default_config.cases.div_ceil(divisor), ..default_config }
+    let config = crate::seed::cases(256);
+    Config { cases: config.cases.div_ceil(divisor), ..config }
 }
 
 proptest! {

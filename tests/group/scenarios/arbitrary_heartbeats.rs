@@ -128,6 +128,8 @@ fn check(host: &mut Host, replayed: &mut GroupCoordinator) {
 }
 
 proptest! {
+    #![proptest_config(crate::seed::cases(256))]
+
     #[test]
     fn the_invariants_hold_for_any_heartbeats(steps in vec(step(), 1..60)) {
         let (mut host, mut replayed) = (host(), GroupCoordinator::new(GroupConfig::default()));

@@ -33,6 +33,8 @@ fn host_after(actions: Vec<(usize, u8)>) -> Host {
 }
 
 proptest! {
+    #![proptest_config(crate::seed::cases(256))]
+
     /// GO-13: `OffsetFetch` sees only replicated state. The error names the member's epoch, and
     /// differs between the protocols.
     #[test]

@@ -104,7 +104,7 @@ fn kafkas_counts(topology: &StreamsTopology) -> Vec<(&str, i32)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..<_>::default() })]
+    #![proptest_config(crate::seed::cases(256))]
 
     /// Each subtopology writes a topic, and reads sources or the topics of earlier subtopologies.
     #[test]

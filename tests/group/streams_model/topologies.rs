@@ -64,6 +64,8 @@ fn topology() -> impl Strategy<Value = StreamsTopology> {
 }
 
 proptest! {
+    #![proptest_config(crate::seed::cases(256))]
+
     #[test]
     fn any_topology_is_stored_or_rejected_in_bounded_memory(topologies in vec(topology(), 1..5)) {
         let mut delta = ImageDelta::new(1);
