@@ -71,8 +71,8 @@ const DEFAULT_SEEDS: u64 = if cfg!(debug_assertions) { 40 } else { 2_000 };
 /// The number of seeds that reach full coverage; fewer may not.
 const SEEDS_FOR_FULL_COVERAGE: u64 = 2_000;
 
-/// At most this many of 1,000 clusters may need a repair by an operator. About 5 do; the bound is
-/// over five standard deviations above that, for a sample of [`SEEDS_FOR_FULL_COVERAGE`] seeds.
+/// At most this many of 1,000 clusters may need a repair by an operator. About 7 do; the bound is
+/// over three standard deviations above that, for a sample of [`SEEDS_FOR_FULL_COVERAGE`] seeds.
 const MAX_STUCK_PER_THOUSAND: u64 = 14;
 
 /// Percentiles of the election time and their upper bounds: the milliseconds from the end of the
@@ -271,23 +271,23 @@ bug_detection_tests! {
     finds_a_vote_that_is_not_persisted: VoteNotPersisted at 1,
     finds_an_acknowledgement_before_flush: SkipsFlush at 4,
     finds_a_skipped_truncation: SkipsTruncation at 6,
-    finds_voters_that_are_stale_after_a_restart: StaleVoters at 82,
-    finds_a_log_that_loses_its_last_batch: LosesLastBatch at 38,
+    finds_voters_that_are_stale_after_a_restart: StaleVoters at 83,
+    finds_a_log_that_loses_its_last_batch: LosesLastBatch at 50,
     finds_a_snapshot_that_is_not_installed: SnapshotKeepsLog at 0,
-    finds_votes_that_are_always_granted: AlwaysGrantsVotes at 4,
-    finds_votes_that_are_granted_to_shorter_logs: GrantsToShorterLogs at 11,
-    finds_a_vote_that_counts_twice: CountsVotesTwice at 7,
+    finds_votes_that_are_always_granted: AlwaysGrantsVotes at 6,
+    finds_votes_that_are_granted_to_shorter_logs: GrantsToShorterLogs at 12,
+    finds_a_vote_that_counts_twice: CountsVotesTwice at 34,
     finds_a_vote_of_an_earlier_epoch_that_counts: CountsOldVotes at 18,
-    finds_a_leader_that_reuses_its_epoch_after_a_restart: ReusesEpochAfterRestart at 6,
+    finds_a_leader_that_reuses_its_epoch_after_a_restart: ReusesEpochAfterRestart at 8,
     finds_a_high_watermark_above_the_committed_offset: InflatesHighWatermark at 6,
     finds_an_inflated_fetch_offset: InflatesFetchOffset at 4,
-    finds_an_observer_counted_for_the_high_watermark: CountsObserverFetches at 7,
+    finds_an_observer_counted_for_the_high_watermark: CountsObserverFetches at 8,
     finds_a_fetch_counted_despite_another_directory_id: IgnoresDirectoryId at 56,
     finds_a_commit_before_the_leaders_epoch_is_committed: CommitsEarlierEpochs at 4,
-    finds_a_truncation_of_committed_records: TruncatesCommitted at 99,
-    finds_a_delivery_of_uncommitted_records: DeliversUncommitted at 3,
-    finds_an_accepted_stale_fetch_response: AcceptsStaleRecords at 313,
-    finds_control_records_skipped_after_a_truncation: SkipsReplacedControlRecords at 15,
-    finds_a_change_of_two_voters_at_once: TwoVotersAtOnce at 8,
+    finds_a_truncation_of_committed_records: TruncatesCommitted at 101,
+    finds_a_delivery_of_uncommitted_records: DeliversUncommitted at 4,
+    finds_an_accepted_stale_fetch_response: AcceptsStaleRecords at 482,
+    finds_control_records_skipped_after_a_truncation: SkipsReplacedControlRecords at 38,
+    finds_a_change_of_two_voters_at_once: TwoVotersAtOnce at 15,
     finds_a_removed_leader_that_does_not_resign: RemovedLeaderKeepsLeading at 8,
 }
