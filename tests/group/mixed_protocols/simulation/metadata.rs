@@ -109,8 +109,11 @@ impl Simulation {
             settings.consumer_heartbeat_interval_ms = Some(self.heartbeat_interval_ms());
             settings.consumer_assignment_interval_ms = Some(0);
             // A consumer group ignores the overrides of a share group with its id.
-            settings.share_heartbeat_interval_ms = Some(7_000);
-            settings.share_session_timeout_ms = Some(1_000);
+            #[cfg(feature = "share")]
+            {
+                settings.share_heartbeat_interval_ms = Some(7_000);
+                settings.share_session_timeout_ms = Some(1_000);
+            }
         }
         self.call(|it, _| GROUPS.into_iter().for_each(|id| it.configure(id, settings)));
     }
