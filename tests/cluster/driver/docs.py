@@ -78,7 +78,7 @@ def security_page(report: Report, cluster: ShapesCluster, page: Page) -> None:
     shutil.copy(secrets.pkcs12(secrets.node), directory / "broker.p12")
     renewed = secrets.pkcs12(secrets.certify_node("renewed"))
     write_properties(directory / "secrets.properties", {"keystore": secrets.store_password})
-    cluster.configure(page.block("listeners=") + page.block("config.providers="))
+    cluster.configure(page.block("listeners="))
     broker.is_kafka = False
     broker.start()
     broker.wait_started()
