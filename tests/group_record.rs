@@ -372,7 +372,7 @@ proptest! {
         [group_id, protocol_type] in [text(), text()],
         [protocol, leader] in [option::of(text()), option::of(text())],
         generation: i32,
-        state_time in option::of((0..i64::MAX).prop_map(Timestamp::from_millis)),
+        state_time in option::of(any::<i64>().prop_filter("-1 is no time", |&ms| ms != -1).prop_map(Timestamp::from_millis)),
         members in leaked(classic_member()).prop_map(List::from),
     ) {
         let value = GroupMetadataValue { protocol_type, generation, protocol, leader, state_time, members };
