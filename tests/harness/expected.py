@@ -84,6 +84,7 @@ METADATA_CHANGES = [
     r"Attempted to load transaction metadata from \S+, but found no log",
     r"Execution of \w+\(.*\) failed due to [^\n]*\n\S+\.NotCoordinatorException",
     r"Failed to load metadata from \S+ with epoch \d+ due to .*(not the correct coordinator|[Nn]ot the leader)",
+    After(Cause.NEW_LEADER, r"Failed to load metadata .* Stopped loading records .*\n\S+\.NotLeaderOrFollower"),
 ]
 
 STOPPED_BROKERS = [
