@@ -247,18 +247,12 @@ fn injected_faults_are_detected() {
         (Fault::FencesAfterLostResponse, "GN-12"),
         (Fault::PartialLoad, "GN-3"),
     ];
-    // Few classic members ever have to revoke. This one owns all partitions when the others join.
-    let first_steps = [[Op::NextRequestAndFlush(0), Op::AdvanceClock(500)]; 3].concat();
-    let first_steps = [first_steps, vec![Op::Restart(2, 0), Op::Converge]].concat();
     let mut found = Vec::new();
     for (fault, _) in faults {
         let mut runner = TestRunner::deterministic();
         let operations = proptest::collection::vec(operation(0..CLIENTS), 100..150);
         found.push((0..100).find_map(|_| {
-            let mut operations = operations.new_tree(&mut runner).unwrap().current();
-            if fault == Fault::IgnoresRevocation {
-                operations.splice(..0, first_steps.iter().copied());
-            }
+            let operations = operations.new_tree(&mut runner).unwrap().current();
             let policy = MigrationPolicy::Bidirectional;
             let run = AssertUnwindSafe(|| _ = run(&operations, fault, policy));
             let panic = catch_unwind(run).err()?;

@@ -139,26 +139,19 @@ proptest! {
 /// Tests the checker: each injected fault violates an invariant.
 #[test]
 fn injected_faults_are_detected() {
-    use Op::{HeartbeatAndFlush, SetDescriptionEpoch, StopGroup};
-    // The last fault shows only in a rare state, which its first steps reach.
-    let faults: [(_, _, &[Op]); 7] = [
-        (Fault::KeepsRunning, "GS-1:", &[]),
-        (Fault::IgnoresProcesses, "GS-2", &[]),
-        (Fault::SendsTasksOnce, "GS-4", &[]),
-        (Fault::PartialLoad, "GS-5", &[]),
-        (Fault::KeepsFailedWrite, "GS-6", &[]),
-        (Fault::NoStandbys, "GS-10", &[]),
-        (
-            Fault::NoPlugin,
-            "GS-11",
-            &[HeartbeatAndFlush(5), SetDescriptionEpoch(1, 2), StopGroup(1)],
-        ),
+    let faults = [
+        (Fault::KeepsRunning, "GS-1:"),
+        (Fault::IgnoresProcesses, "GS-2"),
+        (Fault::SendsTasksOnce, "GS-4"),
+        (Fault::PartialLoad, "GS-5"),
+        (Fault::KeepsFailedWrite, "GS-6"),
+        (Fault::NoStandbys, "GS-10"),
+        (Fault::NoPlugin, "GS-11"),
     ];
-    for (fault, invariant, first_steps) in faults {
+    for (fault, invariant) in faults {
         let mut runner = TestRunner::deterministic();
         let is_detected = (0..200).any(|_| {
             let operations = operations(10..40).new_tree(&mut runner).unwrap().current();
-            let operations = [first_steps, &operations].concat();
             let run = AssertUnwindSafe(|| {
                 _ = run(Simulation::new(fault, LARGE_BATCH_BYTES, 1), &operations, None);
             });
