@@ -65,3 +65,11 @@ mod streams_host;
 mod streams_model;
 mod subscriptions;
 mod unsupported_types;
+
+/// How far the wall clock of a test's host is ahead of its monotonic one.
+const WALL_CLOCK_LEAD_MS: i64 = 1_700_000_000_000;
+
+/// The client id, the host and the rack of a client. All differ.
+fn client_fields(client: impl std::fmt::Display) -> [String; 3] {
+    ["client", "host", "rack"].map(|field| format!("{field}-{client}"))
+}

@@ -3,6 +3,7 @@
 mod log;
 mod silent;
 
+use crate::WALL_CLOCK_LEAD_MS;
 use crate::events::events;
 use bytes::Bytes;
 use kafka_coordination::group::{
@@ -69,7 +70,7 @@ impl Host {
         let omitted = self.omitted;
         let makes = |call| omitted != Some(call);
         let now = Monotonic::from_millis(if makes(Omitted::Clock) { self.ms } else { 0 });
-        let time = Timestamp::from_millis(1_700_000_000_000 + self.ms);
+        let time = Timestamp::from_millis(WALL_CLOCK_LEAD_MS + self.ms);
         let env = &mut GroupEnv { now, time, image: &self.image, random: &mut self.random };
         call(&mut self.groups, env);
         while makes(Omitted::Poll)

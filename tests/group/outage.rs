@@ -9,6 +9,7 @@
 //! - GW-3: after all retention times, only empty share groups are left, in memory and in the log.
 //!   Each request has its response, and the next expiration is the only deadline.
 
+use crate::WALL_CLOCK_LEAD_MS;
 use crate::events::without_host_mistakes;
 use crate::mixed_protocols::Record;
 use crate::{seed, streams_host};
@@ -448,7 +449,7 @@ proptest! {
     ) {
         let config = GroupConfig::default().with_batch_max_bytes(batch_max_bytes);
         let groups = GroupCoordinator::new(config.with_streams_groups(StreamsConfig::default()));
-        let clocks = (0, Timestamp::from_millis(1_700_000_000_000));
+        let clocks = (0, Timestamp::from_millis(WALL_CLOCK_LEAD_MS));
         let mut host = Host::new(&groups, &ClusterImage::new(), clocks, None, [].into_iter());
         host.call(|it, env| it.loaded_at(0, 0, env));
         without_host_mistakes(|| host.survive(&outage));

@@ -20,6 +20,7 @@
 #[path = "../support/share_coordinator.rs"]
 mod share_host;
 
+use crate::client_fields;
 use crate::events::{events, without_host_mistakes};
 use crate::key_table::table_records;
 use crate::outage::{self, outage};
@@ -228,11 +229,6 @@ struct Model {
     previous: Option<(ShareGroupDescription, usize)>,
     /// The high watermark, the image's offset and the initialized partitions at the last check.
     compared: (usize, i64, Vec<TopicIdPartition>),
-}
-
-/// The client id, the host and the rack of a member.
-fn client_fields(member_id: &str) -> [String; 3] {
-    ["client", "host", "rack"].map(|field| format!("{field}-{member_id}"))
 }
 
 fn altered_offset(partition: i32) -> i64 {

@@ -1,6 +1,7 @@
 //! A test host, which stands in for the broker: it runs a coordinator, and has a log that rejects
 //! oversized batches, as Kafka's log does.
 
+use crate::WALL_CLOCK_LEAD_MS;
 use bytes::Bytes;
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, FetchedOffsets, OffsetToCommit, OffsetsAnswer,
@@ -18,8 +19,6 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestam
 pub(super) const GROUP: &str = "g";
 pub(super) const REQUEST: RequestId = RequestId(1);
 pub(super) const SESSION_TIMEOUT_MS: i32 = 10_000;
-/// How far the wall clock is ahead of the monotonic one.
-pub(super) const WALL_CLOCK_LEAD_MS: i64 = 1_700_000_000_000;
 
 /// Partitions by topic.
 pub(super) type Partitions<'a> = &'a [(&'a str, &'a [i32])];

@@ -1,6 +1,7 @@
 //! Loading logs that are corrupt, or compacted during the load.
 
-use super::host::{GROUP, Host, REQUEST, WALL_CLOCK_LEAD_MS, commit, join_heartbeat};
+use super::host::{GROUP, Host, REQUEST, commit, join_heartbeat};
+use crate::WALL_CLOCK_LEAD_MS;
 use kafka_coordination::group::{
     ClassicGroupState, ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupResponse, LeaveGroup,
     LeavingMember,

@@ -1,7 +1,8 @@
 //! Checks the invariants of streams groups, for one state and for one transition. The parent module
 //! defines the labels GS-n.
 
-use super::client::process_of;
+use super::client::{process_of, rebalance_timeout_ms};
+use crate::client_fields;
 use kafka_coordination::Monotonic;
 use kafka_coordination::group::streams::{
     InspectedStreamsGroup, StreamsGroupDescription, StreamsGroupState, Task, TaskRole,
@@ -84,6 +85,27 @@ pub(super) fn check_state(group: &InspectedStreamsGroup) {
         } else {
             assert_eq!(tasks.state == MemberState::Unrevoked, is_revoking, "GS-8: {tasks:?}");
             assert_eq!(inspected.rebalance.is_some(), is_revoking, "GS-8: {inspected:?}");
+        }
+    }
+}
+
+/// The rebalance deadlines that each client has had. A rollback may restore one of them.
+pub(super) type RebalanceDeadlines = BTreeSet<(usize, Monotonic)>;
+
+/// GS-16. A member's client id tells its client.
+pub(super) fn check_client_fields(groups: &Groups, now: i64, known: &mut RebalanceDeadlines) {
+    for group in groups.values() {
+        for (member, inspected) in group.description.members.iter().zip(&group.members) {
+            let client = member.client_id.trim_start_matches("client-").parse().expect("GS-16");
+            let [_, host, rack_id] = client_fields(client);
+            assert_eq!(member.client_host, host, "GS-16");
+            assert_eq!(member.rack_id, Some(rack_id), "GS-16");
+            if let Some(deadline) = inspected.rebalance.filter(|&at| known.insert((client, at))) {
+                // The removal of a member is retried after 500 ms if its write was rejected.
+                let expected = [rebalance_timeout_ms(client), 500]
+                    .map(|ms| Monotonic::from_millis(now.saturating_add(ms.into())));
+                assert!(expected.contains(&deadline), "GS-16: {deadline:?} of {member:?}");
+            }
         }
     }
 }

@@ -1,5 +1,6 @@
 //! A simulated stream thread of a Kafka Streams application. It implements only the group protocol.
 
+use crate::client_fields;
 use kafka_coordination::group::streams::{
     EndpointPartitions, StreamsHeartbeat, StreamsHeartbeatResponse, Task, TaskOffset, TaskRole,
     Tasks,
@@ -9,7 +10,11 @@ use kafka_coordination::group_record::{InternalTopic, StreamsTopology, Subtopolo
 pub(super) const SOURCE_TOPIC: &str = "lines";
 /// A second source, with at most as many partitions. So it can grow while the tasks stay the same.
 pub(super) const SMALL_TOPIC: &str = "titles";
-const REBALANCE_TIMEOUT_MS: i32 = 9_000;
+
+/// Each client has its own timeout.
+pub(super) const fn rebalance_timeout_ms(client: usize) -> i32 {
+    9_000 + client as i32
+}
 
 /// The repartition topic and the changelog of a group.
 pub(super) fn internal_topics(group_id: &str) -> [String; 2] {
@@ -42,6 +47,7 @@ pub(super) fn process_of(member_id: &str) -> Option<&str> {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Client {
+    pub(super) index: usize,
     pub(super) group_id: &'static str,
     pub(super) instance_id: Option<&'static str>,
     pub(super) member_id: String,
@@ -80,10 +86,10 @@ impl Client {
         } else {
             format!("m{unique_id}@{process_id}")
         };
-        let (group_id, instance_id) = (self.group_id, self.instance_id);
         *self = Self {
-            group_id,
-            instance_id,
+            index: self.index,
+            group_id: self.group_id,
+            instance_id: self.instance_id,
             member_id,
             process_id,
             has_changed_process,
@@ -142,13 +148,14 @@ impl Client {
         });
         let offsets: Vec<_> = offsets.collect();
         let (topology, is_joining) = (topology(self.group_id), self.epoch == 0);
+        let [client_id, client_host, rack_id] = &client_fields(self.index);
         send(StreamsHeartbeat {
             group_id: self.group_id,
             member_id: &self.member_id,
             member_epoch: self.epoch,
             endpoint_epoch: self.endpoint_epoch,
             instance_id: self.instance_id,
-            rebalance_timeout_ms: if is_joining { REBALANCE_TIMEOUT_MS } else { -1 },
+            rebalance_timeout_ms: if is_joining { rebalance_timeout_ms(self.index) } else { -1 },
             topology: is_joining.then_some(&topology),
             active_tasks,
             standby_tasks,
@@ -157,8 +164,9 @@ impl Client {
             user_endpoint: (is_joining && self.process_id != "p0")
                 .then_some((&self.process_id, 80)),
             task_offsets: reports_tasks.then_some(&offsets),
-            client_id: "c",
-            client_host: "h",
+            client_id,
+            client_host,
+            rack_id: is_joining.then_some(rack_id),
             ..StreamsHeartbeat::default()
         });
     }

@@ -26,6 +26,8 @@
 //! - GS-14: equal inputs give equal bytes. No input panics or overflows. No allocation is sized by
 //!   a partition count that a request merely claims.
 //! - GS-15: once a group is stable, each client has the endpoints of its current members.
+//! - GS-16: a member has the fields and the rebalance timeout that its own client has sent, also
+//!   after a rollback or a load.
 
 mod checker;
 mod client;

@@ -5,6 +5,7 @@
 
 mod requests;
 
+use crate::WALL_CLOCK_LEAD_MS;
 use crate::classic::checker::Checker;
 use crate::classic::snapshot::{CallSummary, Snapshot};
 use crate::late_writes::WriteHistory;
@@ -173,7 +174,7 @@ impl Simulation {
     }
 
     const fn wall_time(&self) -> Timestamp {
-        Timestamp::from_millis(self.now + 1_700_000_000_000)
+        Timestamp::from_millis(self.now + WALL_CLOCK_LEAD_MS)
     }
 
     pub(crate) fn survive(&self, outage: &Outage) {

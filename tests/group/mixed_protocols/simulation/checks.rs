@@ -3,9 +3,10 @@
 
 use super::log::replay;
 use super::{
-    CLIENTS, GROUPS, SESSION_TIMEOUT_MS, Simulation, classic_session_timeout_ms, client_fields,
-    group_of, instance_of, rebalance_timeout_ms,
+    CLIENTS, GROUPS, SESSION_TIMEOUT_MS, Simulation, classic_session_timeout_ms, group_of,
+    instance_of, rebalance_timeout_ms,
 };
+use crate::client_fields;
 use crate::mixed_protocols::checker;
 use crate::mixed_protocols::client::{RebalanceProtocol, read_assignment};
 use crate::mixed_protocols::snapshot::{Snapshot, deadlines, groups, offsets};

@@ -12,6 +12,7 @@ mod offsets;
 mod requests;
 mod responses;
 
+use crate::WALL_CLOCK_LEAD_MS;
 use crate::late_writes::WriteHistory;
 use crate::mixed_protocols::checker;
 use crate::mixed_protocols::client::{Client, RebalanceProtocol, SUBSCRIPTIONS};
@@ -154,11 +155,7 @@ fn instance_of(client: usize) -> Option<&'static str> {
     [Some("i0"), Some("i1"), None, None, None, Some("i0"), None][client]
 }
 
-/// The client id, the host and the rack of a client. All differ, as do the timeouts below.
-fn client_fields(client: usize) -> [String; 3] {
-    ["client-", "/10.0.0.", "rack-"].map(|prefix| format!("{prefix}{client}"))
-}
-
+/// Each client has its own timeouts.
 const fn rebalance_timeout_ms(client: usize) -> i32 {
     9_000 + client as i32
 }
@@ -324,7 +321,7 @@ impl Simulation {
     }
 
     const fn wall_time(&self) -> Timestamp {
-        Timestamp::from_millis(self.now.saturating_add(1_700_000_000_000 + self.clock_skew_ms))
+        Timestamp::from_millis(self.now.saturating_add(WALL_CLOCK_LEAD_MS + self.clock_skew_ms))
     }
 
     pub(crate) fn survive(&self, outage: &Outage) {

@@ -1,9 +1,10 @@
 //! Valid and invalid requests of clients and administrators.
 
 use super::{
-    CLIENTS, Fault, JOIN_VERSIONS, Op, PROTOCOLS, Simulation, classic_session_timeout_ms,
-    client_fields, group_of, instance_of, rebalance_timeout_ms,
+    CLIENTS, Fault, JOIN_VERSIONS, Op, PROTOCOLS, Simulation, classic_session_timeout_ms, group_of,
+    instance_of, rebalance_timeout_ms,
 };
+use crate::client_fields;
 use crate::mixed_protocols::client::{Phase, RebalanceProtocol, SUBSCRIPTIONS, assign_as_leader};
 use kafka_coordination::group::{
     ConsumerHeartbeat, GroupProtocol, GroupResponse, Heartbeat, JoinGroup, LeaveGroup,

@@ -9,6 +9,7 @@ mod requests;
 
 use super::checker::{self, Groups, clear_unpersisted_state, deadlines, groups, without_timers};
 use super::client::Client;
+use crate::WALL_CLOCK_LEAD_MS;
 use crate::late_writes::WriteHistory;
 use crate::mixed_protocols::Record;
 use crate::outage::{self, Outage};
@@ -181,6 +182,7 @@ pub(super) struct Simulation {
     last_id: u64,
     /// The requests without a response.
     open_requests: BTreeSet<u64>,
+    rebalance_deadlines: checker::RebalanceDeadlines,
     /// All outputs of the coordinator, if recording is enabled.
     pub(super) recorded_outputs: Option<Vec<String>>,
 }
@@ -202,9 +204,9 @@ impl Simulation {
             .with_offsets_retention_ms(20_000)
             .with_streams_groups(streams);
         let empty = || (GroupCoordinator::new(config.clone()), Groups::new());
-        let clients = (1..).zip(CLIENTS).map(|(last_id, (group_id, instance_id, process))| {
-            let mut client = Client { group_id, instance_id, ..Client::default() };
-            client.restart(last_id, process);
+        let clients = (0..).zip(CLIENTS).map(|(index, (group_id, instance_id, process))| {
+            let mut client = Client { index, group_id, instance_id, ..Client::default() };
+            client.restart(index as u64 + 1, process);
             client
         });
         let mut simulation = Self {
@@ -219,7 +221,7 @@ impl Simulation {
             topics_to_create: BTreeMap::new(),
             standbys: [1; GROUPS.len()],
             now: 1_000_000,
-            clock_skew_ms: 1_700_000_000_000,
+            clock_skew_ms: WALL_CLOCK_LEAD_MS,
             is_near_max_epoch: false,
             log: Vec::new(),
             uncommitted_end_offsets: Vec::new(),
@@ -229,6 +231,7 @@ impl Simulation {
             clients: clients.collect(),
             last_id: CLIENTS.len() as u64,
             open_requests: BTreeSet::new(),
+            rebalance_deadlines: BTreeSet::new(),
             recorded_outputs: None,
         };
         simulation.call(CallKind::RollbackOrLoad, |it, env| it.loaded_at(0, 0, env));
@@ -413,6 +416,7 @@ impl Simulation {
         self.check_description_events(&before);
         self.check_log(kind);
         self.current_groups.values().for_each(checker::check_state);
+        checker::check_client_fields(&self.current_groups, self.now, &mut self.rebalance_deadlines);
         let next_deadline = self.coordinator.next_deadline();
         assert!(
             deadlines(&self.current_groups)
