@@ -1,7 +1,7 @@
 //! Compaction. The tests of `log` check the cleaner's own rules.
 
 use crate::client::{
-    FETCH, PRODUCE, batch, batches, committed_batches, error, fetch, metadata, next_offset,
+    FETCH, PRODUCE, batch, committed_batches, error, fetch, metadata, next_offset,
 };
 use crate::copies::{
     CHECK_INTERVAL_MS, REST_MS, damage_value, is_get, objects_with, produce_all, quick_config,
@@ -564,7 +564,7 @@ fn a_compressed_batch_is_compressed_anew() {
     }
     host.advance(CHECK_INTERVAL_MS);
     let records = fetch_committed(&mut host, 0).records.unwrap();
-    let headers = batches(&records).map(|it| *it.header());
+    let headers = crate::client::batches(&records).map(|it| *it.header());
     let found: Vec<_> = headers.map(|it| (it.last_offset(), it.count, it.compression)).collect();
     assert_eq!(found, [(5, 1, Compression::Gzip)]);
 }
