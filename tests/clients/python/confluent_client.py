@@ -68,6 +68,8 @@ class Client:
                 **self._broker,
                 "group.id": group,
                 "group.protocol": protocol,
+                # After a re-bootstrap, a classic member of librdkafka 2.16 may never join, also with Apache Kafka.
+                "metadata.recovery.strategy": "none" if protocol == "classic" else "rebootstrap",
                 "enable.auto.commit": False,
                 "auto.offset.reset": "earliest",
                 "fetch.wait.max.ms": 20,
