@@ -73,3 +73,8 @@ const WALL_CLOCK_LEAD_MS: i64 = 1_700_000_000_000;
 fn client_fields(client: impl std::fmt::Display) -> [String; 3] {
     ["client", "host", "rack"].map(|field| format!("{field}-{client}"))
 }
+
+/// Each client has its own timeout.
+const fn rebalance_timeout_ms(client: usize) -> i32 {
+    9_000 + client as i32
+}

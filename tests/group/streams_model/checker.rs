@@ -1,8 +1,8 @@
 //! Checks the invariants of streams groups, for one state and for one transition. The parent module
 //! defines the labels GS-n.
 
-use super::client::{process_of, rebalance_timeout_ms};
-use crate::client_fields;
+use super::client::process_of;
+use crate::{client_fields, rebalance_timeout_ms};
 use kafka_coordination::Monotonic;
 use kafka_coordination::group::streams::{
     InspectedStreamsGroup, StreamsGroupDescription, StreamsGroupState, Task, TaskRole,

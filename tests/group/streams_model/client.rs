@@ -1,6 +1,6 @@
 //! A simulated stream thread of a Kafka Streams application. It implements only the group protocol.
 
-use crate::client_fields;
+use crate::{client_fields, rebalance_timeout_ms};
 use kafka_coordination::group::streams::{
     EndpointPartitions, StreamsHeartbeat, StreamsHeartbeatResponse, Task, TaskOffset, TaskRole,
     Tasks,
@@ -10,11 +10,6 @@ use kafka_coordination::group_record::{InternalTopic, StreamsTopology, Subtopolo
 pub(super) const SOURCE_TOPIC: &str = "lines";
 /// A second source, with at most as many partitions. So it can grow while the tasks stay the same.
 pub(super) const SMALL_TOPIC: &str = "titles";
-
-/// Each client has its own timeout.
-pub(super) const fn rebalance_timeout_ms(client: usize) -> i32 {
-    9_000 + client as i32
-}
 
 /// The repartition topic and the changelog of a group.
 pub(super) fn internal_topics(group_id: &str) -> [String; 2] {

@@ -4,12 +4,12 @@
 use super::log::replay;
 use super::{
     CLIENTS, GROUPS, SESSION_TIMEOUT_MS, Simulation, classic_session_timeout_ms, group_of,
-    instance_of, rebalance_timeout_ms,
+    instance_of,
 };
-use crate::client_fields;
 use crate::mixed_protocols::checker;
 use crate::mixed_protocols::client::{RebalanceProtocol, read_assignment};
 use crate::mixed_protocols::snapshot::{Snapshot, deadlines, groups, offsets};
+use crate::{client_fields, rebalance_timeout_ms};
 use kafka_coordination::group::offsets::OffsetsAnswer;
 use kafka_coordination::group::{ClassicGroupError, GroupCoordinator, GroupFilter, GroupResponse};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId};

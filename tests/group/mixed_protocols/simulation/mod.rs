@@ -155,11 +155,6 @@ fn instance_of(client: usize) -> Option<&'static str> {
     [Some("i0"), Some("i1"), None, None, None, Some("i0"), None][client]
 }
 
-/// Each client has its own timeouts.
-const fn rebalance_timeout_ms(client: usize) -> i32 {
-    9_000 + client as i32
-}
-
 const fn classic_session_timeout_ms(client: usize) -> i32 {
     SESSION_TIMEOUT_MS - 1 - client as i32
 }

@@ -2,10 +2,10 @@
 
 use super::{
     CLIENTS, Fault, JOIN_VERSIONS, Op, PROTOCOLS, Simulation, classic_session_timeout_ms, group_of,
-    instance_of, rebalance_timeout_ms,
+    instance_of,
 };
-use crate::client_fields;
 use crate::mixed_protocols::client::{Phase, RebalanceProtocol, SUBSCRIPTIONS, assign_as_leader};
+use crate::{client_fields, rebalance_timeout_ms};
 use kafka_coordination::group::{
     ConsumerHeartbeat, GroupProtocol, GroupResponse, Heartbeat, JoinGroup, LeaveGroup,
     LeavingMember, MemberAssignment, SyncGroup, TopicExpression,
