@@ -8,13 +8,13 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-from cluster import Cluster
+from cluster import INTERNAL, Cluster
 from nodes import Broker, wait
 from process import Died
 from report import Report
 
 Records = list[tuple[int, str, int]]
-CONTROL, GZIP = 0x20, 1
+CONTROL, TRANSACTIONAL, GZIP = 0x20, 0x10, 1
 # By their numbers in the attributes of a batch.
 CODECS = "none", "gzip", "snappy", "lz4", "zstd"
 # How many keys a producer of `Load.java` cycles through.
@@ -67,6 +67,19 @@ def keys_and_values(batch: bytes) -> Iterator[tuple[bytes, bytes]]:
         stream.seek(end)
 
 
+def last_values(log: list[bytes]) -> dict[bytes, bytes]:
+    """What compaction keeps: the last value of each key, apart from those of aborted transactions."""
+    values, aborts = {}, {}
+    for batch in reversed(log):
+        producer_id = batch[43:51]
+        if batch[22] & CONTROL:
+            # The type of a marker, 0 for an abort, is followed by its value and its count of headers.
+            aborts[producer_id] = batch[-10:-8] == bytes(2)
+        elif not (batch[22] & TRANSACTIONAL and aborts.get(producer_id)):
+            values = dict(keys_and_values(batch)) | values
+    return values
+
+
 def overlap(logs: list[list[bytes]]) -> list[list[bytes]]:
     """The batches at the offsets that all of these logs have. A batch begins with its offset, in big endian."""
     if not all(logs):
@@ -84,14 +97,24 @@ def differing_replicas(
     """
     brokers, differing = {broker.id: broker for broker in cluster.brokers}, []
     for (topic, index), partition in cluster.metadata().of(*topics).items():
-        logs = [batches(brokers[it].log_directory(topic, index)) for it in partition.replicas]
-        if topic in compacted:
-            logs = [dict(pair for batch in log for pair in keys_and_values(batch)) for log in logs]
-        elif topic in changing:
-            logs = overlap(logs)
-        if any(log != logs[0] for log in logs):
-            differing.append(f"{topic}-{index} on {partition.replicas} has {[len(log) for log in logs]}")
+        directories = [brokers[it].log_directory(topic, index) for it in partition.replicas]
+        if sizes := differing_sizes(directories, topic in INTERNAL, topic in compacted, topic in changing):
+            differing.append(f"{topic}-{index} on {partition.replicas} has {sizes}")
     return differing
+
+
+def differing_sizes(directories: list[Path], is_internal: bool, is_compacted: bool, is_changing: bool) -> list[int]:
+    """The numbers of keys or of batches in these replicas, if they differ in their contents."""
+    logs, views = [batches(it) for it in directories], []
+    if is_compacted or (is_internal and not is_changing):
+        views.append([last_values(log) for log in logs])
+    if is_internal:
+        # A replica that was fetched again rolls its segment, and then compacts it. No active segment is compacted.
+        start = max((int(segment.stem) for it in directories for segment in it.glob("*.log")), default=0)
+        logs = [[batch for batch in log if batch[:8] >= start.to_bytes(8, "big")] for log in logs]
+    if not is_compacted:
+        views.append(overlap(logs) if is_changing else logs)
+    return next(([len(it) for it in view] for view in views if any(it != view[0] for it in view)), [])
 
 
 def check_replicas(
