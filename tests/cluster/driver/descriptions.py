@@ -3,7 +3,7 @@
 import re
 
 import java
-from checker import batches, check_replicas, keys_and_values
+from checker import batches, check_replicas, last_values
 from cluster import Cluster
 from nodes import Broker, wait
 from report import Report
@@ -26,7 +26,7 @@ def stored(cluster: Cluster) -> list[set[str]]:
 
     def in_replicas(broker: Broker) -> set[str]:
         directories = (broker.log_directory(TOPIC, index) for _, index in cluster.metadata().of(TOPIC))
-        values = dict(pair for it in directories for batch in batches(it) for pair in keys_and_values(batch))
+        values = last_values([batch for it in directories for batch in batches(it)])
         return {group for group in GROUPS if values.get(f"group:{group}".encode())}
 
     return [in_replicas(broker) for broker in cluster.brokers]
