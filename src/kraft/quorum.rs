@@ -235,7 +235,7 @@ impl QuorumState {
     ///
     /// A running election timeout is not reset, so that messages with ever higher epochs cannot
     /// postpone an election forever. A follower, a leader, and a prospective replica whose pre-vote
-    /// was rejected get a new random timeout.
+    /// was rejected get a new random timeout. So does a removed voter that has lost its election.
     ///
     /// # Errors
     ///
@@ -256,6 +256,8 @@ impl QuorumState {
         }
         let kept_timeout_ms = match &self.state {
             _ if !self.may_start_election(log) => Some(i64::MAX),
+            // A removed voter needs time between its rounds to ask the bootstrap servers.
+            _ if keeps_epoch && self.is_observer(log) => None,
             EpochState::Candidate(state) => Some(state.remaining_election_ms(now)),
             EpochState::Unattached(state) => Some(state.remaining_election_ms(now)),
             EpochState::Prospective(state) if !state.tally().is_rejected() => {

@@ -2,7 +2,7 @@
 //! section 4.2.2). Whole replicas exchange their messages here.
 
 use crate::host::{Host, config, endpoints, key, node, voter};
-use crate::peers::{led_by, vote_response};
+use crate::peers::{led_by, not_leader_response, vote_response};
 use crate::random::ZeroRandom;
 use kafka_coordination::kraft::ReplicaRole::{Follower, Leader, Prospective, Unattached};
 use kafka_coordination::kraft::log::{ControlRecord, OffsetAndEpoch, encode_log_batch};
@@ -383,6 +383,32 @@ fn a_replica_whose_latest_voters_are_empty_starts_no_election() {
     host.begin_quorum_epoch(2, 5);
     host.tick();
     assert!(matches!(host.take_only_request(), (.., Request::Fetch(_))));
+}
+
+/// All voters of its log were replaced meanwhile, and their addresses are silent.
+#[test]
+fn a_removed_replica_asks_its_bootstrap_servers_between_its_elections() {
+    for knows_leader in [true, false] {
+        let mut config = config();
+        let server = Node { id: -2, ..node(7) };
+        config.bootstrap = vec![server.clone()];
+        let mut host = restarted_with(config, &[voters(&[2, 3, 4])]);
+        if !knows_leader {
+            assert!(!host.grants_vote(3, 6, (0, 0), false));
+        }
+        // The server cannot be reached either, until the replica has lost a round of pre-votes.
+        while host.replica.role() != Prospective {
+            host.advance(10);
+        }
+        host.effects.clear();
+        let mut requests = (0..1_000).flat_map(|_| {
+            host.advance(10);
+            host.take_requests()
+        });
+        let (fetch, ..) = requests.find(|(_, to, _)| *to == server).expect("the server is asked");
+        host.respond(fetch, not_leader_response(Some(7), 9));
+        assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 9), Some(7)));
+    }
 }
 
 #[test]

@@ -254,14 +254,16 @@ impl Replica {
         }
     }
 
-    /// Handles a lost pre-vote round: the prospective replica follows its last known leader again,
-    /// or else becomes unattached.
+    /// Handles a lost pre-vote round: a voter follows its last known leader again. Any other replica
+    /// becomes unattached.
     pub(super) fn on_pre_vote_lost(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let state = self.quorum.state();
         let (epoch, leader) = (state.epoch(), state.leader_id());
         let endpoints = state.leader_endpoints().cloned().unwrap_or_default();
         match leader {
-            Some(leader_id) if !endpoints.is_empty() => {
+            // No leader contacts a removed voter. If its last leader is silent, it would start the
+            // next round before it has asked a bootstrap server.
+            Some(leader_id) if !endpoints.is_empty() && !self.is_observer() => {
                 self.become_follower(epoch, leader_id, endpoints, context)
             }
             _ => self.become_unattached(epoch, leader, context),
