@@ -7,7 +7,7 @@ mod state;
 mod values;
 
 use crate::fields::{Fields, integer};
-use crate::group_deviations::{OutputPair, compare_or_pin};
+use crate::group_deviations::{OutputPair, clear_empty_times, compare_or_pin};
 use crate::group_driver::FixedUuidRandom;
 use crate::group_records;
 use crate::image::topic_id;
@@ -190,11 +190,14 @@ impl Replay {
 
     /// Returns the records and effects since the last call.
     fn new_outputs(&mut self) -> (Vec<Value>, StepOutputs) {
-        let batched_records = self.coordinator.inspect().gathered_records();
-        let records = batched_records.iter().skip(self.compared_records);
-        let records = records.map(|(key, value)| json!([hex(key), value.as_deref().map(hex)]));
+        let mut records = self.coordinator.inspect().gathered_records();
+        records.drain(
+            ..std::mem::replace(&mut self.compared_records, records.len()).min(records.len()),
+        );
+        clear_empty_times(&mut records, self.now);
+        let records =
+            records.iter().map(|(key, value)| json!([hex(key), value.as_deref().map(hex)]));
         let records = records.collect();
-        self.compared_records = batched_records.len();
         let mut step_outputs = StepOutputs::default();
         while let Some(effect) = self.coordinator.poll() {
             match effect {

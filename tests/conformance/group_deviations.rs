@@ -2,16 +2,21 @@
 //! Kafka's classic groups that the vectors do not label. Each check reads the vector and the
 //! crate's state before the step, which still equals Kafka's.
 
+use crate::group_consumer::Record;
 use crate::group_driver::Driver;
 use crate::pins;
 use crate::value::from_hex;
 use kafka_coordination::group::protocol::{
     Assignment, Subscription, TopicPartitions, subscribed_topics,
 };
-use kafka_coordination::group::{ClassicGroupState, InspectedClassicMember};
+use kafka_coordination::group::{ClassicGroupState, InspectedClassicGroup, InspectedClassicMember};
 use kafka_coordination::group_record::List;
 use serde_json::Value;
 use std::collections::BTreeSet;
+
+/// The rule for a sweep in which Kafka deletes an offset of an empty classic group, less than one
+/// retention after its commit.
+pub(crate) const FRESH_COMMIT: &str = "fresh_commit_to_empty_classic_group";
 
 impl Driver {
     /// Returns the name of the deviation that may affect the last of `steps`. Call it before
@@ -26,6 +31,14 @@ impl Driver {
             return Some("received_member_id_rolled_back");
         }
         let inspect = self.coordinator.inspect();
+        let is_empty = |group: &InspectedClassicGroup<'_>| {
+            group.state == ClassicGroupState::Empty && group.protocol_type.is_some()
+        };
+        if step["op"] == "sweep" {
+            let mut groups = inspect.classic().filter(is_empty);
+            let now_ms = self.now;
+            return groups.any(|it| has_fresh_commit(&it, steps, now_ms)).then_some(FRESH_COMMIT);
+        }
         let group = inspect.classic().find(|group| step["group_id"] == group.group_id)?;
         let sender = group.members.iter().find(|member| step["member_id"] == member.member_id);
         if step["op"] == "sync"
@@ -55,6 +68,15 @@ impl Driver {
         }
         is_revoking(member).then_some("static_member_restarts_while_revoking")
     }
+}
+
+/// Whether an empty group has been so for the default retention, and got a commit in that time.
+fn has_fresh_commit(group: &InspectedClassicGroup<'_>, steps: &[Value], now_ms: i64) -> bool {
+    let is_old = |time_ms: i64| now_ms - time_ms >= 7 * 24 * 3_600_000;
+    let mut commits =
+        steps.iter().filter(|it| it["op"] == "commit_offset" && it["group_id"] == group.group_id);
+    group.changed.is_some_and(|time| is_old(time.as_millis()))
+        && commits.any(|commit| !commit["now_ms"].as_i64().is_some_and(is_old))
 }
 
 /// Whether the sender of the last step, a `SyncGroup`, may have received its protocol name from an
@@ -130,6 +152,28 @@ pub(crate) fn clear_stale_assignments(response: &mut Value) {
                 pins::report_deviation("describe_shows_last_generation");
                 *assignment = "".into();
             }
+        }
+    }
+}
+
+/// Replaces the time in which the crate stores that a consumer or streams group has become empty at
+/// `now_ms` with Kafka's 0. Any other time stays, and so differs from the vector.
+pub(crate) fn clear_empty_times(records: &mut [Record], now_ms: i64) {
+    const MEMBER_METADATA: [i16; 2] = [5, 19];
+    const TARGET_ASSIGNMENT_METADATA: [i16; 2] = [6, 20];
+    // Both values end with the time, as their only tagged field.
+    let tagged_time = [&[1, 0, 8][..], &(now_ms - 60_000).to_be_bytes()].concat();
+    let mut has_removed_member = false;
+    for (key, value) in records {
+        let record_type = i16::from_be_bytes([key[0], key[1]]);
+        if MEMBER_METADATA.contains(&record_type) {
+            has_removed_member = value.is_none();
+        } else if TARGET_ASSIGNMENT_METADATA.contains(&record_type)
+            && has_removed_member
+            && let Some(untagged) = value.as_ref().and_then(|it| it.strip_suffix(&*tagged_time))
+        {
+            pins::report_deviation("empty_group_stores_its_time");
+            *value = Some([untagged, &[0]].concat());
         }
     }
 }

@@ -2,6 +2,7 @@
 //! `group_classic` and `group_moves` share.
 
 use crate::fields::Fields;
+use crate::group_deviations::clear_empty_times;
 use crate::transaction_records::hex;
 use crate::value::{error_code, from_hex, optional_string};
 use bytes::Bytes;
@@ -177,7 +178,9 @@ impl Driver {
             };
             let records: Vec<Record> =
                 write.records().map(|(key, value)| (key.into(), value.map(Into::into))).collect();
-            let values = records
+            let mut compared = records.clone();
+            clear_empty_times(&mut compared, self.now);
+            let values = compared
                 .iter()
                 .map(|(key, value)| json!({"key": hex(key), "value": value.as_deref().map(hex)}));
             if let AppendMode::Reject(code) = self.append_mode {

@@ -1,6 +1,7 @@
 //! Committed offsets: the offset parts of Kafka's `GroupCoordinatorShard`. The replay drives the
 //! state machine [`Offsets`] as its host (the embedding coordinator), which owns the groups.
 
+mod deviations;
 mod responses;
 mod state;
 
@@ -88,8 +89,9 @@ struct Replay<'a> {
 impl<'a> Replay<'a> {
     fn run(scenario: &Fields<'_>) -> Result<Outcome, String> {
         let configs = scenario.object("config")?;
+        let retention_ms = configs.integer::<i64>("offsets.retention.minutes")? * 60_000;
         let config = OffsetsConfig::default()
-            .with_retention_ms(configs.integer::<i64>("offsets.retention.minutes")? * 60_000)
+            .with_retention_ms(retention_ms)
             .with_metadata_max(configs.integer("offset.metadata.max.bytes")?);
         configs.check_all_read()?;
         // `known_windows` names the Kafka defects that the scenario triggers.
@@ -116,9 +118,11 @@ impl<'a> Replay<'a> {
             pending_offsets: BTreeMap::new(),
         };
         for (number, step) in scenario.list("steps")?.iter().enumerate() {
-            replay
-                .step(step)
-                .map_err(|error| format!("step {} ({}): {error}", number + 1, step["op"]))?;
+            let add_step_context = |error| format!("step {} ({}): {error}", number + 1, step["op"]);
+            if replay.keeps_fresh_commits(step, retention_ms).map_err(add_step_context)? {
+                return Ok(Outcome::Deviated);
+            }
+            replay.step(step).map_err(add_step_context)?;
         }
         Ok(if has_defects { Outcome::Deviated } else { Outcome::MatchesKafka })
     }

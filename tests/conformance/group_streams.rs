@@ -9,7 +9,7 @@ mod values;
 
 use crate::fields::{Fields, check_eq};
 use crate::group_consumer::{Record, compact_log, image_delta};
-use crate::group_deviations::{OutputPair, array_items, compare_or_pin};
+use crate::group_deviations::{OutputPair, array_items, clear_empty_times, compare_or_pin};
 use crate::pins;
 use crate::runner::{Outcome, VectorSuite};
 use crate::transaction_records::hex;
@@ -179,6 +179,7 @@ impl Replay {
         let mut outputs = self.run_operation(op, &step, &expect)?;
 
         let (mut records, response) = self.take_outputs();
+        clear_empty_times(&mut records, self.now);
         if op == "classic_join" {
             records
                 .retain(|(key, value)| StreamsGroupRecord::decode(key, value.as_deref()).is_ok());

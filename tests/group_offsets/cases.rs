@@ -296,7 +296,10 @@ fn the_retention_of_an_empty_group_counts_from_when_it_became_empty() {
     let due = |base, ms, expires| is_due(committed, expires, base, at_ms(ms), retention);
     for base in [consumer(Some(emptied)), classic(ClassicState::Empty)] {
         assert_eq!([due(base, 1_099, None), due(base, 1_100, None)], [false, true]);
+        let later_commit = |ms| is_due(at_ms(1_050), None, base, at_ms(ms), retention);
+        assert_eq!([later_commit(1_149), later_commit(1_150)], [false, true]);
     }
+    assert!(is_due(at_ms(1_050), None, ExpiryBase::Since(emptied), at_ms(1_100), retention));
     assert_eq!([due(consumer(None), 99, None), due(consumer(None), 100, None)], [false, true]);
     assert_eq!(classic(ClassicState::PreparingRebalance), ExpiryBase::Never);
     // An offset's own expire timestamp takes precedence.
@@ -341,7 +344,7 @@ fn a_group_is_due_only_when_an_offset_can_expire() {
     commit(&mut offsets, 2, &[offset(1, 5)], at_ms(50));
     assert_eq!(due(&offsets), [0, 0, 1]);
     with_view(Some(&GroupKind::ClassicEmpty(0)), |it| offsets.group_is_empty("g", it.unwrap()));
-    assert_eq!(due(&offsets), [0, 1, 1]);
+    assert_eq!(due(&offsets), [0, 0, 1], "the commit is later than the group became empty");
 }
 
 #[test]

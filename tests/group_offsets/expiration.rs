@@ -68,11 +68,7 @@ impl Host {
     fn check_due_groups(&self, committed: &[InspectedOffset]) -> Result<(), String> {
         for id in self.state_machine.due_groups(self.now().1).map(|id| id.to_string()) {
             let mut offsets = committed.iter().filter(|it| *it.group_id == *id).peekable();
-            let is_long_empty = matches!(
-                self.groups.get(&*id),
-                Some(GroupKind::ClassicEmpty(since)) if self.time - since >= RETENTION_MS
-            );
-            let may_be_due = is_long_empty || offsets.peek().is_none();
+            let may_be_due = offsets.peek().is_none();
             let has_elapsed =
                 |it| retention_end(GroupKind::None, it).is_some_and(|it| it <= self.time);
             if !may_be_due && !offsets.any(has_elapsed) {
@@ -124,8 +120,9 @@ fn retention_end(kind: GroupKind, offset: &InspectedOffset) -> Option<i64> {
     let since = match kind {
         GroupKind::ClassicRebalancing => return None,
         GroupKind::Classic | GroupKind::Consumer if &*offset.topic == "x" => return None,
-        GroupKind::ClassicEmpty(since) => since,
-        GroupKind::ConsumerEmpty(since) => since.max(commit_time.as_millis()),
+        GroupKind::ClassicEmpty(since) | GroupKind::ConsumerEmpty(since) => {
+            since.max(commit_time.as_millis())
+        }
         GroupKind::None | GroupKind::Classic | GroupKind::Consumer => commit_time.as_millis(),
     };
     // A retention that overflows the time never elapses.

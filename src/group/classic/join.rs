@@ -289,7 +289,7 @@ impl ClassicGroupMut<'_> {
         let (group, instance) = (self.id, join.instance_id);
         info!(group, instance, member = &*id, fenced = &*old_id, "a static member has rejoined");
         let key = self.replace_static_member(key, &id)?;
-        self.group.members.member_mut(key)?.is_new = false;
+        self.group.members.existing_member_mut(key)?.is_new = false;
         self.update_member(key, request, join);
         if let Some(downgrade) = &mut self.group.downgrade {
             downgrade.has_new_static_id = true;

@@ -268,6 +268,7 @@ impl Members {
     }
 
     /// Like `slot_mut`, for a key that must be in use. A debug build asserts that it is.
+    #[track_caller]
     pub(super) fn existing_slot_mut(&mut self, key: MemberKey) -> Option<&mut MemberSlot> {
         self.slots.existing_mut(key)
     }
@@ -277,7 +278,8 @@ impl Members {
     }
 
     /// Borrows a member that must exist. A debug build asserts that it does.
-    pub(in crate::group) fn member_mut(&mut self, key: MemberKey) -> Option<&mut Member> {
+    #[track_caller]
+    pub(in crate::group) fn existing_member_mut(&mut self, key: MemberKey) -> Option<&mut Member> {
         self.slots.existing_mut(key)?.member_mut()
     }
 
@@ -498,7 +500,7 @@ impl Members {
         key: MemberKey,
         join: Option<Awaiting>,
     ) -> Option<Awaiting> {
-        let old = core::mem::replace(&mut self.member_mut(key)?.join, join);
+        let old = core::mem::replace(&mut self.existing_member_mut(key)?.join, join);
         self.awaiting_join += usize::from(join.is_some());
         self.awaiting_join -= usize::from(old.is_some());
         old
@@ -510,7 +512,7 @@ impl Members {
         key: MemberKey,
         sync: Option<Awaiting>,
     ) -> Option<Awaiting> {
-        core::mem::replace(&mut self.member_mut(key)?.sync, sync)
+        core::mem::replace(&mut self.existing_member_mut(key)?.sync, sync)
     }
 
     /// Sets whether a member has yet to send the `SyncGroup` of this generation.

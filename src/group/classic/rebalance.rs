@@ -85,7 +85,7 @@ impl ClassicGroup {
 
     /// Like `join_response`, and remembers that the member was sent the generation's protocol.
     pub(in crate::group) fn admit(&mut self, key: MemberKey, with_members: bool) -> JoinAnswer {
-        if let Some(member) = self.members.member_mut(key) {
+        if let Some(member) = self.members.existing_member_mut(key) {
             member.joined_generation = Some(self.generation);
         }
         self.join_response(key, with_members)
@@ -178,7 +178,7 @@ impl ClassicGroupMut<'_> {
     pub(super) fn clear_assignments(&mut self, error: ClassicGroupError) {
         self.group.is_writing_assignments = false;
         self.each_member(|handle, key| {
-            if let Some(member) = handle.group.members.member_mut(key) {
+            if let Some(member) = handle.group.members.existing_member_mut(key) {
                 // `clear` would keep the buffers alive.
                 (member.assignment, member.next_assignment) = Default::default();
             }
@@ -256,7 +256,7 @@ impl ClassicGroupMut<'_> {
         self.transition_to(ClassicGroupState::CompletingRebalance);
         self.each_member(|handle, key| {
             let members = &mut handle.group.members;
-            if let Some(member) = members.member_mut(key) {
+            if let Some(member) = members.existing_member_mut(key) {
                 member.is_new = false;
             }
             members.set_sync_pending(key, true);

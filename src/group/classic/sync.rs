@@ -97,7 +97,8 @@ impl ClassicGroupMut<'_> {
 
     /// Sends a member its assignment, which it uses from now on.
     fn send_assignment(&mut self, key: MemberKey, awaiting: Awaiting) {
-        let Some(member) = self.group.members.member_mut(key).filter(|_| !awaiting.is_answered)
+        let Some(member) =
+            self.group.members.existing_member_mut(key).filter(|_| !awaiting.is_answered)
         else {
             return;
         };
@@ -116,7 +117,7 @@ impl ClassicGroupMut<'_> {
             let members = &mut self.group.members;
             // The leader may name any id, also a pending one.
             let key = members.find(assigned.member_id).filter(|&key| members.member(key).is_some());
-            if let Some(member) = key.and_then(|key| members.member_mut(key)) {
+            if let Some(member) = key.and_then(|key| members.existing_member_mut(key)) {
                 // Copy: a slice would keep the whole request buffer alive.
                 member.next_assignment = if member.assignment == assigned.assignment {
                     member.assignment.clone()
@@ -155,7 +156,7 @@ impl ClassicGroupMut<'_> {
         }
         self.group.is_writing_assignments = false;
         self.each_member(|handle, key| {
-            let Some(member) = handle.group.members.member_mut(key) else { return };
+            let Some(member) = handle.group.members.existing_member_mut(key) else { return };
             member.assignment = core::mem::take(&mut member.next_assignment);
             let Some(awaiting) = member.sync.take() else { return };
             handle.send_assignment(key, awaiting);

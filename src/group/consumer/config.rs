@@ -21,6 +21,11 @@ type ConsumerAssignor = NamedAssignor<SharedAssignor>;
 /// A downgrade can repeat records, as it does in Kafka. The group's epoch becomes its generation, so
 /// a member that is still at an older epoch gets `ILLEGAL_GENERATION`, and cannot commit what it has
 /// consumed. Stop the last member of the consumer protocol only when the group is `Stable`.
+///
+/// User data in an assignment prevents an upgrade, as in Kafka. librdkafka's `cooperative-sticky`
+/// leaves such data, so change those members to `range` first. The new consumer reports only that
+/// the group does not exist. The coordinator logs the cause of each refused upgrade as a warning, at
+/// most once in ten seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the values of Kafka's config")]
 #[doc(alias = "ConsumerGroupMigrationPolicy")]

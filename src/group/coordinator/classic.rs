@@ -9,7 +9,7 @@ use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, Kind};
 use super::{DeferredEvent, GroupCoordinator, GroupRuntime};
 use crate::error_code::ErrorCode;
-use crate::events::debug;
+use crate::events::{debug, warn};
 use crate::group::classic::{
     Awaiting, Cause, ClassicEvent, ClassicGroup, ClassicGroupError, ClassicGroupMut,
     ClassicGroupView, ClassicResponse, ClassicRuntime, Heartbeat, JoinAnswer, JoinGroup,
@@ -543,7 +543,13 @@ impl GroupCoordinator {
         let Some(Group { kind: Kind::Classic(classic), backoff, .. }) = self.groups.get(key) else {
             return Err(ConsumerGroupError::NoGroup);
         };
-        let upgrade = Upgrade::new(classic, backoff, &self.config.consumer, env)?;
+        // The client reports only that the group does not exist.
+        let upgrade = Upgrade::new(classic, backoff, &self.config.consumer, env, |cause| {
+            if self.upgrade_warning.is_due(env.now) {
+                let protocol = classic.protocol.as_deref();
+                warn!(group = id, protocol, cause, "refused the upgrade to a consumer group");
+            }
+        })?;
         self.quota().check(upgrade.growth())?;
         self.replace_classic_group::<Consumer>(key, id);
         let handle = self.modern::<Consumer>(key, env);

@@ -158,6 +158,10 @@ impl GroupConfig {
 
     /// The retention of offsets that their group no longer uses, in milliseconds: Kafka's
     /// `offsets.retention.minutes`. By default 7 days.
+    ///
+    /// In an empty group it counts from the offset's commit or from when the group became empty,
+    /// whichever is later. If Kafka or a release before 0.1.7 has emptied a consumer or streams group,
+    /// its records lack that time, and each load starts its retention again.
     #[must_use]
     pub const fn with_offsets_retention_ms(mut self, retention_ms: i64) -> Self {
         self.offsets.retention_ms = retention_ms;
@@ -174,6 +178,9 @@ impl GroupConfig {
 
     /// The interval between checks for expired offsets and groups, in milliseconds: Kafka's
     /// `offsets.retention.check.interval.ms`. By default 600000; at least 1.
+    ///
+    /// A load starts this interval and each member's session again. An abandoned group expires only
+    /// if its coordinator stays loaded for that long.
     #[must_use]
     pub const fn with_retention_check_interval_ms(mut self, interval_ms: i64) -> Self {
         self.retention_check_interval_ms = if interval_ms < 1 { 1 } else { interval_ms };
@@ -211,6 +218,11 @@ impl GroupConfig {
     /// transactional commits continue. The reserve is an eighth of this limit, or of the memory in
     /// use after the load if that is larger. A consumer group keeps its old assignment if a new
     /// assignment would exceed the reserve.
+    ///
+    /// An abandoned consumer group with three offsets counts as 3.5 KB until it expires. So the default
+    /// has room for about 300,000 of them, and not for the 1,000,000 of
+    /// [`with_groups_max`](Self::with_groups_max). A group that has had 40 members counts as about
+    /// 31 KB until the next load.
     #[must_use]
     pub const fn with_bytes_max(mut self, bytes: usize) -> Self {
         self.offsets.limits.max.bytes = bytes;

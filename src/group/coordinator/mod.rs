@@ -180,6 +180,7 @@ pub struct GroupCoordinator {
     /// Where the offset expiration in progress resumes.
     expiration_cursor: Option<DueCursor>,
     limit_warning: WarningInterval,
+    upgrade_warning: WarningInterval,
     host_calls: HostCalls,
     /// The event counters. `stats()` computes the gauges on demand.
     stats: GroupStats,
@@ -206,6 +207,7 @@ impl GroupCoordinator {
             next_expiration: None,
             expiration_cursor: None,
             limit_warning: WarningInterval::default(),
+            upgrade_warning: WarningInterval::default(),
             host_calls: HostCalls::default(),
             stats: GroupStats::default(),
         }

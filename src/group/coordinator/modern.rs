@@ -206,6 +206,7 @@ impl GroupCoordinator {
     }
 
     /// Like `modern`, for a group that must exist with this type. A debug build asserts that.
+    #[track_caller]
     pub(super) fn existing_modern<'c, 'e: 'c, K: SupportedType>(
         &'c mut self,
         key: GroupKey,

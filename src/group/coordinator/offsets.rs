@@ -329,8 +329,8 @@ impl GroupCoordinator {
         while let Some(key) = self.emptied_groups.pop() {
             let Some(group) = self.groups.get_mut(key) else { continue };
             match &mut group.kind {
-                Kind::Consumer(group) => group.empty_since = Some(env.time),
-                Kind::Streams(group) => group.empty_since = Some(env.time),
+                Kind::Consumer(group) => group.start_retention(env.time),
+                Kind::Streams(group) => group.start_retention(env.time),
                 _ => {}
             }
             with_view(Some(&group.kind), "", None, |view| {

@@ -208,7 +208,7 @@ impl GroupCoordinator {
         let is_empty = |group: &&Group| K::downcast(&group.kind).is_some_and(ModernGroup::is_empty);
         if let Some(group) = self.groups.get(key).filter(is_empty) {
             // Offset expiration may have stopped tracking the group while it had a member.
-            self.runtime.journal.store.schedule_empty_group((*group.id).into(), None);
+            self.runtime.journal.store.schedule_empty_group((*group.id).into());
         }
     }
 

@@ -181,6 +181,7 @@ impl GroupTable {
     }
 
     /// Like `get_mut`, for a key that must be in use. A debug build asserts that it is.
+    #[track_caller]
     pub(super) fn existing_mut(&mut self, key: GroupKey) -> Option<&mut Group> {
         self.groups.existing_mut(key)
     }

@@ -23,9 +23,13 @@ use crate::group::modern::{Backoff, Change, GroupType, MemberState, Removal};
 use crate::group::protocol::{Assignment, CONSUMER, Subscription};
 use crate::group::runtime::{GroupEnv, MemberKey, TimeoutKind, Usage};
 use crate::metadata::MetadataImage;
+use crate::slab::existing;
 use crate::sort::{sort, sort_by_key};
 use crate::time::Timestamp;
 use crate::topic::TopicIdPartition;
+
+/// A cause that prevents an upgrade.
+const MALFORMED: &str = "the subscription or the assignment of a member is malformed";
 
 /// A member of the classic group, converted for the consumer group.
 struct UpgradedMember {
@@ -71,20 +75,27 @@ impl Upgrade {
     ///
     /// # Errors
     /// `NoGroup`, if the policy, the size or the members of the group do not permit an upgrade.
-    /// `Unavailable`, until the members of a group that was loaded right after a downgrade have
+    /// `report_refusal` gets the cause. `Unavailable`, until the members of a group that was loaded right after a downgrade have
     /// rejoined.
     pub(in crate::group) fn new(
         classic: &ClassicGroup,
         backoff: &Backoff,
         config: &ConsumerConfig,
         env: &GroupEnv<'_>,
+        mut report_refusal: impl FnMut(&'static str),
     ) -> Result<Self, ConsumerGroupError> {
-        let rejected = ConsumerGroupError::NoGroup;
-        if !matches!(config.migration, MigrationPolicy::Bidirectional | MigrationPolicy::Upgrade)
-            || !classic.has_protocol_type(CONSUMER)
-            || classic.members.len() > config.modern.max_size
-        {
-            return Err(rejected);
+        let mut refuse = |cause| {
+            report_refusal(cause);
+            ConsumerGroupError::NoGroup
+        };
+        if !matches!(config.migration, MigrationPolicy::Bidirectional | MigrationPolicy::Upgrade) {
+            return Err(refuse("group.consumer.migration.policy allows no upgrade"));
+        }
+        if !classic.has_protocol_type(CONSUMER) {
+            return Err(refuse("its protocol type is not consumer"));
+        }
+        if classic.members.len() > config.modern.max_size {
+            return Err(refuse("it has more members than group.consumer.max.size"));
         }
         backoff.may_rebalance(env.now)?;
         // Deviation: Kafka assumes that members own exactly their target assignments, and may give
@@ -93,7 +104,7 @@ impl Upgrade {
             let code = ErrorCode::CoordinatorLoadInProgress;
             return Err(ConsumerGroupError::Unavailable { code });
         }
-        let (members, has_unrevoked) = convert_members(classic, env.image).ok_or(rejected)?;
+        let (members, has_unrevoked) = convert_members(classic, env.image).map_err(refuse)?;
         // Members never have epoch 0, which is reserved for join requests.
         let epoch = classic.generation.max(i32::from(!members.is_empty()));
         let was_reconciled = classic.state == ClassicGroupState::Stable
@@ -167,21 +178,21 @@ fn is_fully_assigned(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
 }
 
 /// Returns the converted members sorted by id, and whether any member still owns a partition that
-/// it has to revoke. `None` if a subscription or assignment cannot be decoded, or an assignment has
-/// user data.
+/// it has to revoke. The error is the cause that prevents an upgrade.
 fn convert_members(
     group: &ClassicGroup,
     image: &dyn MetadataImage,
-) -> Option<(Vec<UpgradedMember>, bool)> {
+) -> Result<(Vec<UpgradedMember>, bool), &'static str> {
     let protocol = group.protocol.as_deref().unwrap_or_default();
     let mut entries: Vec<_> = group.members.iter().collect();
     sort_by_key(&mut entries, |&(_, entry, _)| &entry.id);
     let mut claimed = Vec::new();
     let members = entries.into_iter().enumerate().map(|(index, (_, entry, member))| {
         // Only a corrupt log has a member id that does not fit into a record key.
-        check_string_len(entry.id.as_bytes(), "member id").ok()?;
+        check_string_len(entry.id.as_bytes(), "member id").map_err(|_| MALFORMED)?;
         let fallback = member.protocols.first().map(|protocol| &protocol.metadata);
-        let subscription = Subscription::decode(member.metadata(protocol).or(fallback)?).ok()?;
+        let subscription = member.metadata(protocol).or(fallback).ok_or(MALFORMED)?;
+        let subscription = Subscription::decode(subscription).map_err(|_| MALFORMED)?;
         let classic = ClassicMetadata {
             session_timeout_ms: entry.session_timeout_ms,
             protocols: member.protocols.clone(),
@@ -196,21 +207,21 @@ fn convert_members(
         };
         let claims = partition_claims(member, &subscription, image)?;
         claimed.extend(claims.into_iter().map(|(partition, claim)| (partition, index, claim)));
-        Some(UpgradedMember { id: (&*entry.id).into(), metadata, owned: Vec::new() })
+        Ok(UpgradedMember { id: (&*entry.id).into(), metadata, owned: Vec::new() })
     });
-    let mut members: Vec<UpgradedMember> = members.collect::<Option<_>>()?;
+    let mut members: Vec<UpgradedMember> = members.collect::<Result<_, &str>>()?;
     sort(&mut claimed);
     let mut has_unrevoked = false;
     for claimants in claimed.chunk_by(|(one, ..), (next, ..)| one == next) {
         // If no member has to revoke the partition, the first by member id owns it. Otherwise the
         // `Claim` with the highest precedence wins.
         let must_revoke = claimants.iter().any(|&(.., claim)| claim.is_revoking());
-        let &(partition, index, claim) =
-            claimants.iter().min_by_key(|&&(.., claim)| must_revoke.then_some(claim))?;
+        let owner = claimants.iter().min_by_key(|&&(.., claim)| must_revoke.then_some(claim));
+        let &(partition, index, claim) = existing(owner).ok_or(MALFORMED)?;
         has_unrevoked |= claim.is_revoking();
-        members.get_mut(index)?.owned.push(partition);
+        existing(members.get_mut(index)).ok_or(MALFORMED)?.owned.push(partition);
     }
-    Some((members, has_unrevoked))
+    Ok((members, has_unrevoked))
 }
 
 /// The partitions that a member was assigned or may still consume, each with the reason.
@@ -222,7 +233,7 @@ fn partition_claims(
     member: &Member,
     subscription: &Subscription<'_>,
     image: &dyn MetadataImage,
-) -> Option<Vec<(TopicIdPartition, Claim)>> {
+) -> Result<Vec<(TopicIdPartition, Claim)>, &'static str> {
     let assigned = decode_assignment(&member.assignment, image)?;
     let is_assigned = |partition: &TopicIdPartition| assigned.binary_search(partition).is_ok();
     let reported = || resolve_partitions(subscription.owned.iter(), image);
@@ -235,24 +246,29 @@ fn partition_claims(
         .map(|it| (it, if is_assigned(&it) { Claim::Retained } else { Claim::Revoking }));
     let maybe_owned =
         maybe_owned.into_iter().filter(|it| !is_assigned(it)).map(|it| (it, Claim::Reported));
-    Some(owned.chain(maybe_owned).chain(assigned.iter().map(|&it| (it, Claim::Assigned))).collect())
+    Ok(owned.chain(maybe_owned).chain(assigned.iter().map(|&it| (it, Claim::Assigned))).collect())
 }
 
-/// The sorted partitions of an assignment. `None` if it cannot be decoded, or has user data.
-fn decode_assignment(bytes: &[u8], image: &dyn MetadataImage) -> Option<Vec<TopicIdPartition>> {
+/// The sorted partitions of an assignment. The error is the cause that prevents an upgrade.
+fn decode_assignment(
+    bytes: &[u8],
+    image: &dyn MetadataImage,
+) -> Result<Vec<TopicIdPartition>, &'static str> {
     if bytes.is_empty() {
-        return Some(Vec::new());
+        return Ok(Vec::new());
     }
-    let assignment = Assignment::decode(bytes).ok()?;
+    let assignment = Assignment::decode(bytes).map_err(|_| MALFORMED)?;
     if assignment.user_data.is_some_and(|data| !data.is_empty()) {
-        return None;
+        return Err(
+            "its assignor leaves user data in the assignments: change to another one first",
+        );
     }
     // If a topic is listed twice, the last entry wins.
     let mut topics: Vec<_> = assignment.partitions.iter().collect();
     topics.reverse();
     sort_by_key(&mut topics, |it| it.topic);
     topics.dedup_by_key(|it| it.topic);
-    Some(resolve_partitions(topics.into_iter(), image))
+    Ok(resolve_partitions(topics.into_iter(), image))
 }
 
 impl ConsumerGroup {
@@ -353,7 +369,7 @@ impl ConsumerGroupMut<'_> {
         let protocol = classic.protocol.clone().unwrap_or_default();
         for (_, member) in group.members() {
             let Some(entry) = classic.members.find(member.id()) else { continue };
-            if let Some(entry) = classic.members.member_mut(entry) {
+            if let Some(entry) = classic.members.existing_member_mut(entry) {
                 let subscription = entry.metadata(&protocol).cloned().unwrap_or_default();
                 let target = member.target().iter().copied();
                 entry.assignment = assignment_bytes(&subscription, target, self.image);

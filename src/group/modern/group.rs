@@ -20,6 +20,10 @@ use crate::time::Timestamp;
 /// The group epoch and the assignment epoch until a record sets them.
 pub(in crate::group) const FIRST_EPOCH: i32 = 1;
 
+/// The assignment time of an empty group is this long before the group became empty, so that no
+/// coordinator delays the next assignment by its assignment interval. It is part of the stored format.
+pub(super) const EMPTY_TIME_LEAD_MS: i64 = 60_000;
+
 /// A change to a group: the value of one of its records, or that record's tombstone.
 #[derive(Clone, Debug)]
 pub(in crate::group) enum Change<'a, K: GroupType> {
@@ -173,8 +177,8 @@ pub(in crate::group) struct ModernGroup<K: GroupType> {
     pub(in crate::group) metadata: GroupMetadata,
     /// The type-specific state: of a consumer group or of a streams group.
     pub(in crate::group) typed: K,
-    /// When the last member left, or when the group was loaded empty. Not persisted, and read
-    /// only while the group is empty.
+    /// When the last member left, or when the group was loaded empty if its records lack that time.
+    /// It is read only while the group is empty.
     pub(in crate::group) empty_since: Option<Timestamp>,
     assignment_epoch: i32,
     assignment_time: Timestamp,
@@ -246,6 +250,17 @@ impl<K: GroupType> ModernGroup<K> {
         self.assignment_time
     }
 
+    /// Sets `empty_since` for a group that may have become empty, or was loaded or restored.
+    pub(in crate::group) fn start_retention(&mut self, time: Timestamp) {
+        // Kafka 4.4 stores 0. Kafka 4.3 leaves the record of the last assignment, whose time may be
+        // long before the last member left. That leave has raised only the group epoch.
+        let is_stored = self.is_empty()
+            && self.assignment_time > Timestamp::default()
+            && self.assignment_epoch == self.epoch();
+        let stored = self.assignment_time.saturating_add(EMPTY_TIME_LEAD_MS);
+        self.empty_since = Some(if is_stored { stored.min(time) } else { time });
+    }
+
     /// The next group epoch. It exceeds the assignment epoch even if the record of the current
     /// group epoch was corrupt.
     pub(in crate::group) fn next_epoch(&self) -> Result<i32, ModernError> {
@@ -291,7 +306,11 @@ impl<K: GroupType> ModernGroup<K> {
     }
 
     /// Like `member`, to change its timers or its transient state.
-    pub(in crate::group) fn member_mut(&mut self, key: MemberKey) -> Option<&mut Member<K>> {
+    #[track_caller]
+    pub(in crate::group) fn existing_member_mut(
+        &mut self,
+        key: MemberKey,
+    ) -> Option<&mut Member<K>> {
         self.members.existing_mut(key)
     }
 

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-use super::group::{Change, Member, ModernGroup};
+use super::group::{Change, EMPTY_TIME_LEAD_MS, Member, ModernGroup};
 use super::handle::ModernGroupMut;
 use super::{AssignmentRecord, GroupType, MetadataRecord, ModernError};
 use crate::events::info;
@@ -288,6 +288,9 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     /// Removes members, then calls `bump` to write the [next epoch](ModernGroup::next_epoch). If no
     /// member is left, the assignment epoch is set to that epoch too.
     ///
+    /// Deviation: that record's assignment time tells a later load when the group became empty.
+    /// Kafka writes 0.
+    ///
     /// # Errors
     /// `EpochOverflow`, and nothing changed; or the error of `bump`.
     pub(in crate::group) fn remove_members(
@@ -310,7 +313,9 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         }
         bump(self)?;
         if self.group.is_empty() {
-            self.write(Change::TargetMetadata(Some((epoch, Timestamp::default()))));
+            let time = self.time.saturating_add(-EMPTY_TIME_LEAD_MS).max(Timestamp::default());
+            let time = if K::EXPIRES { time } else { Timestamp::default() };
+            self.write(Change::TargetMetadata(Some((epoch, time))));
         }
         Ok(())
     }

@@ -48,6 +48,9 @@ pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
     /// The type-specific state that a `ModernGroupMut` borrows.
     type Context<'c>;
 
+    /// Whether an empty group expires, and so stores when it became empty.
+    const EXPIRES: bool = true;
+
     /// `hash_seed` seeds the hash tables whose keys clients choose.
     fn new(hash_seed: u64) -> Self;
 

@@ -61,13 +61,13 @@ pub(in crate::group) struct DroppedTimers {
 
 impl<K: GroupType> ModernGroupMut<'_, K> {
     fn set_timer(&mut self, key: MemberKey, timeout: TimeoutKind, ms: i32) {
-        let Some(member) = self.group.member_mut(key) else { return };
+        let Some(member) = self.group.existing_member_mut(key) else { return };
         let at = self.now.saturating_add(ms.into());
         self.timers.set(member.timers.slot(timeout), TimerKey::Member(self.key, key, timeout), at);
     }
 
     fn cancel_timer(&mut self, member: MemberKey, timeout: TimeoutKind) {
-        if let Some(member) = self.group.member_mut(member) {
+        if let Some(member) = self.group.existing_member_mut(member) {
             self.timers.cancel(member.timers.slot(timeout));
         }
     }
@@ -117,7 +117,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
 
     fn start_rebalance_timer(&mut self, key: MemberKey, epoch: i32, ms: i32) {
         self.set_timer(key, TimeoutKind::Rebalance, ms);
-        if let Some(member) = self.group.member_mut(key) {
+        if let Some(member) = self.group.existing_member_mut(key) {
             member.timers.rebalance_epoch = epoch;
         }
     }
@@ -232,7 +232,7 @@ impl<K: GroupType> ModernGroup<K> {
     ) -> Option<DroppedTimers> {
         let mut dropped = None;
         if let UndoEntry::MemberAdded(key) = undo.entry
-            && let Some(member) = self.member_mut(key)
+            && let Some(member) = self.existing_member_mut(key)
         {
             // The timers of a classic member start only when its join is committed.
             dropped = (!member.metadata().is_classic()).then(|| DroppedTimers {
@@ -244,7 +244,9 @@ impl<K: GroupType> ModernGroup<K> {
         }
         let restored = undo.member().filter(|_| matches!(undo.entry, UndoEntry::MemberRemoved(..)));
         self.roll_back(undo.entry);
-        if let Some((key, member)) = restored.and_then(|key| Some((key, self.member_mut(key)?))) {
+        if let Some((key, member)) =
+            restored.and_then(|key| Some((key, self.existing_member_mut(key)?)))
+        {
             member.timers.resume(undo.group, key, timers);
         }
         dropped
@@ -258,7 +260,7 @@ impl<K: GroupType> ModernGroup<K> {
         timers: &mut Timers<TimerKey>,
     ) {
         if let Some(key) = self.find(&dropped.member)
-            && let Some(member) = self.member_mut(key)
+            && let Some(member) = self.existing_member_mut(key)
         {
             let classic = member.timers.classic.clone();
             member.timers.cancel(timers);
@@ -274,7 +276,7 @@ impl<K: GroupType> ModernGroup<K> {
         timers: &mut Timers<TimerKey>,
     ) {
         for key in self.member_keys() {
-            if let Some(member) = self.member_mut(key) {
+            if let Some(member) = self.existing_member_mut(key) {
                 member.timers.resume(group, key, timers);
             }
         }

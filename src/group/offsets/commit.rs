@@ -7,7 +7,7 @@ use super::request::{
     Caller, CommitOffsets, OffsetToCommit, OffsetsError, Producer, RefusedPartitions, is_same_str,
 };
 use super::store::{GroupKey, Key, OffsetStore, PENDING_OFFSET_BYTES, log_bytes};
-use super::view::{ClassicState, ClassicView, ConsumerView, ExpiryBase, GroupView, MemberView};
+use super::view::{ClassicState, ClassicView, ConsumerView, GroupView, MemberView};
 use crate::codec::{Text, check_string_len};
 use crate::error_code::ErrorCode;
 use crate::events::debug;
@@ -116,10 +116,8 @@ impl OffsetStore {
             self.apply_offsets(group_key, key.topic, &value, chunk.iter().map(fields), producer_id);
         }
         let has_records = commit.offsets.len() > rejected.places.len();
-        if let Some(ExpiryBase::Since(since)) = group.map(GroupView::expiry_base) {
-            self.schedule_empty_group(commit.group_id.into(), Some(since));
-        } else if !has_records {
-            self.schedule_empty_group(commit.group_id.into(), None);
+        if !has_records {
+            self.schedule_empty_group(commit.group_id.into());
         }
 
         let renews_session = producer_id.is_none()

@@ -197,11 +197,7 @@ impl OffsetStore {
     /// Schedules the expiration of a group, if it is empty. O(log groups).
     pub(in crate::group) fn schedule_if_empty(&mut self, group_id: Text<'_>, view: &GroupView<'_>) {
         if view.is_empty() {
-            let since = match view.expiry_base() {
-                ExpiryBase::Since(since) => Some(since),
-                _ => None,
-            };
-            self.schedule_empty_group(group_id, since);
+            self.schedule_empty_group(group_id);
         }
     }
 

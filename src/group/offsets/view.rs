@@ -64,8 +64,9 @@ pub struct ClassicView<'a> {
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "hosts construct it and must set every field")]
 pub struct ConsumerView<'a> {
-    /// When the group became empty; `None` if it has members. Kafka does not persist this time:
-    /// after a load, pass the time of the load.
+    /// When the group became empty; `None` if it has members. After a load, pass the time that
+    /// you have stored, or else the time of the load. Then a group that is loaded more often than
+    /// once in a retention never expires.
     pub empty_since: Option<Timestamp>,
     /// The topics that its members subscribe to. Unknown while a subscribed regex is unresolved.
     pub topics: Topics<'a>,
@@ -123,7 +124,8 @@ pub enum ExpiryBase {
     Never,
     /// The offset's commit timestamp.
     Commit,
-    /// This time, regardless of the commit timestamp.
+    /// This time, regardless of the commit timestamp: Kafka's rule for an empty classic group.
+    /// [`GroupView::expiry_base`] never returns it.
     Since(Timestamp),
     /// The later of the commit timestamp and this time.
     NotBefore(Timestamp),
@@ -180,6 +182,9 @@ impl GroupView<'_> {
     /// Deviation: in Kafka the offsets of a consumer group expire by their commit timestamps as
     /// soon as the last member leaves, while classic groups get the full retention from then on
     /// (KIP-211). Here both group types get the full retention.
+    ///
+    /// Deviation: an offset that is committed to an empty classic group has the full retention after
+    /// that commit. Kafka deletes it one retention after the group became empty, however new it is.
     pub fn expiry_base(&self) -> ExpiryBase {
         match self {
             Self::Classic(group) => match (group.protocol_type, group.state, group.topics) {
@@ -187,7 +192,7 @@ impl GroupView<'_> {
                     ExpiryBase::Commit
                 }
                 (Some(_), ClassicState::Empty, _) => {
-                    group.state_time.map_or(ExpiryBase::Commit, ExpiryBase::Since)
+                    group.state_time.map_or(ExpiryBase::Commit, ExpiryBase::NotBefore)
                 }
                 _ => ExpiryBase::Never,
             },

@@ -204,6 +204,8 @@ impl GroupType for Share {
     type State = &'static str;
     type Context<'c> = ShareContext<'c>;
 
+    const EXPIRES: bool = false;
+
     fn new(_: u64) -> Self {
         Self::default()
     }

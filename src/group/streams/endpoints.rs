@@ -74,7 +74,7 @@ impl StreamsGroupMut<'_> {
             endpoints.bump_epoch();
         }
         let (version, list) = (endpoints.version, endpoints.list.clone());
-        self.group.member_mut(key)?.transient.endpoints_version = Some(version);
+        self.group.existing_member_mut(key)?.transient.endpoints_version = Some(version);
         Some(list)
     }
 

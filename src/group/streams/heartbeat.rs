@@ -265,7 +265,7 @@ impl StreamsGroupMut<'_> {
         request: &StreamsHeartbeat<'_>,
         outcome: RebalanceOutcome,
     ) -> bool {
-        let Some(member) = self.group.member_mut(key) else { return false };
+        let Some(member) = self.group.existing_member_mut(key) else { return false };
         let (assignment, epoch) = (member.assignment(), request.member_epoch);
         let is_reported = request.report().map(|it| it.is_exactly(&assignment.assigned.tasks));
         if is_reported == Some(true) {

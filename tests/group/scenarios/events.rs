@@ -1,13 +1,19 @@
 //! The `tracing` events of the group coordinator.
 
-use super::host::{GROUP, Host, SESSION_TIMEOUT_MS, join_heartbeat};
+use super::classic_client::Client;
+use super::host::{GROUP, Host, REQUEST, SESSION_TIMEOUT_MS, join_heartbeat};
 use super::requests::offset;
 use crate::events::events;
 use crate::streams_host;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
+use kafka_coordination::group::protocol::Assignment;
 use kafka_coordination::group::streams::StreamsHeartbeat;
-use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig, SharedList};
+use kafka_coordination::group::{
+    ConsumerHeartbeat, GroupConfig, GroupCoordinator, MemberAssignment, MigrationPolicy,
+    SharedList, SyncGroup,
+};
+use kafka_coordination::group_record::List;
 
 /// Asserts that the expected events occur in this order. `*` matches any string.
 fn assert_events(events: &[String], expected: &[&str]) {
@@ -80,6 +86,54 @@ fn a_refusal_at_a_limit_is_a_warning_at_most_once_in_ten_seconds() {
         let expected = r#"WARN request refused at a limit group="other" *limit of 1 groups"#;
         assert_events(&events, &[expected]);
         assert_eq!(events.len(), 1, "{events:#?}");
+    }
+}
+
+#[test]
+fn a_refused_upgrade_is_a_warning_with_its_cause_at_most_once_in_ten_seconds() {
+    let config = GroupConfig::default().with_initial_rebalance_delay_ms(0);
+    let mut with_user_data = Vec::new();
+    let user_data = Some(&b"sticky"[..]);
+    Assignment { version: 3, partitions: List::default(), user_data }
+        .encode(&mut with_user_data)
+        .unwrap();
+    let disabled = config.clone().with_consumer_migration_policy(MigrationPolicy::Downgrade);
+    let cases = [
+        (disabled, "consumer", Vec::new(), "group.consumer.migration.policy"),
+        (config.clone(), "connect", Vec::new(), "protocol type"),
+        (config.clone().with_consumer_group_max_size(1), "consumer", Vec::new(), "max.size"),
+        (config.clone(), "consumer", vec![0], "malformed"),
+        (config, "consumer", with_user_data, "user data"),
+    ];
+    for (config, protocol_type, assignment, cause) in cases {
+        let mut host = Host::new(config);
+        let [mut leader, mut follower] = ["i", "j"].map(|id| Client::new(id, &["a"]));
+        leader.protocol_type = protocol_type;
+        follower.protocol_type = protocol_type;
+        leader.join(&mut host);
+        leader.handle_join_responses(&host.call(GroupCoordinator::handle_timeout));
+        let sync = SyncGroup {
+            group_id: GROUP,
+            member_id: &leader.member_id,
+            instance_id: None,
+            generation: leader.generation,
+            protocol_type: None,
+            protocol: None,
+            assignments: &[MemberAssignment {
+                member_id: &leader.member_id,
+                assignment: &assignment.into(),
+            }],
+        };
+        host.call(|it, env| it.sync(REQUEST, &sync, env));
+        follower.join(&mut host);
+        let events = events(|| {
+            for _ in 0..2 {
+                assert_eq!(host.join_consumer(GROUP, "m", &["a"]), ErrorCode::GroupIdNotFound);
+            }
+        });
+        let warnings: Vec<_> = events.iter().filter(|event| event.starts_with("WARN")).collect();
+        let [warning] = *warnings else { panic!("{cause}: {events:#?}") };
+        assert!(warning.contains(r#"group="g""#) && warning.contains(cause), "{warning}");
     }
 }
 

@@ -30,6 +30,7 @@ pub(super) struct Host {
     image: ClusterImage,
     random: SeededRandom,
     now: i64,
+    pub(super) wall_clock_lead_ms: i64,
     pub(super) log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     /// The largest batch that the log accepts.
     pub(super) log_max_batch_bytes: usize,
@@ -56,6 +57,7 @@ impl Host {
             image: ClusterImage::new(),
             random: SeededRandom::new(1),
             now: 1_000,
+            wall_clock_lead_ms: WALL_CLOCK_LEAD_MS,
             log: Vec::new(),
             log_max_batch_bytes: usize::MAX,
             advances_high_watermark: true,
@@ -76,7 +78,7 @@ impl Host {
     ) -> Vec<GroupResponse> {
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
-            time: Timestamp::from_millis(self.now + WALL_CLOCK_LEAD_MS),
+            time: Timestamp::from_millis(self.now + self.wall_clock_lead_ms),
             image: &self.image,
             random: &mut self.random,
         };

@@ -1,5 +1,6 @@
 //! Sequences of requests that random operations do not reach, or only rarely.
 
+mod aging;
 mod allocations;
 mod arbitrary_heartbeats;
 mod batches;

@@ -1,6 +1,8 @@
 //! Runs the guide's code for a `GroupCoordinator` on a slow log that fails, with a slow plugin,
 //! slow loads and crashes.
 
+mod aging;
+
 include!("coordinator_host.rs");
 
 use super::plugin::{FENCINGS, SlowPlugin, below};
@@ -61,6 +63,7 @@ impl Host for Connections {
 }
 
 struct Broker {
+    config: GroupConfig,
     fencing: Fencing,
     declares_plugin: bool,
     /// `None` while the broker is down.
@@ -82,6 +85,7 @@ struct Broker {
 impl Broker {
     fn new(seed: u64, fencing: Fencing, declares_plugin: bool) -> Self {
         Self {
+            config: GroupConfig::default(),
             fencing,
             declares_plugin,
             shard: None,
@@ -212,7 +216,7 @@ impl Broker {
         if self.shard.is_some() {
             return;
         }
-        let (config, streams) = (GroupConfig::default(), config_without_delays());
+        let (config, streams) = (self.config.clone(), config_without_delays());
         let mut shard = Shard::new(config.clone(), streams.clone(), self.fencing, 7);
         if !self.declares_plugin {
             shard.groups = GroupCoordinator::new(config.with_streams_groups(streams));

@@ -506,21 +506,14 @@ impl OffsetStore {
         }
     }
 
-    /// Schedules the expiration of a group that has become empty: one retention period after
-    /// `since`, or at the next expiration if it has no offsets.
-    pub(in crate::group) fn schedule_empty_group(
-        &mut self,
-        group_id: Text<'_>,
-        since: Option<Timestamp>,
-    ) {
+    /// Schedules a group that has become empty for the next expiration, if it has no offsets. Otherwise
+    /// its offsets have scheduled it.
+    pub(in crate::group) fn schedule_empty_group(&mut self, group_id: Text<'_>) {
         let group_key = self.intern_group(group_id);
         let Some(group) = self.groups.existing_mut(group_key) else { return };
         group.needs_check = true;
         if group.offsets == 0 {
             self.schedule_expiration(group_key, NEXT_EXPIRATION);
-        } else if let Some(since) = since {
-            let due = since.saturating_add(self.retention_ms).as_millis();
-            self.schedule_expiration(group_key, due);
         }
     }
 
