@@ -1,12 +1,16 @@
 """Leaders and coordinators move between Kafka's brokers and example brokers, while clients keep running."""
 
-from checker import check_records, check_replicas, stop_producer
+import struct
+import time
+
+from checker import batches, check_records, check_replicas, last_values, stop_producer
 from cluster import INTERNAL, Cluster
 from joining import metrics
 from nodes import Broker, wait
 from report import Report
 
 OPEN_RECORDS = 40
+TARGET_ASSIGNMENT_METADATA = 6
 
 
 def leaders(report: Report, cluster: Cluster) -> None:
@@ -74,11 +78,29 @@ def coordinators(report: Report, cluster: Cluster) -> None:
 
     count = stop_producer(report, cluster, "producer", "input")
     check_records(report, cluster, "copied", count)
+    cluster.move_leadership(first, "__consumer_offsets")
     for name in members:
         wait(f"{name} has read everything", lambda name=name: load.done(name) >= count)
         report.check(f"the {name} group has read each record once", int(load("stop", name)["done"]) == count)
     load("stop", "copier")
+    check_emptied_group(report, cluster, "consumer", "input")
     check_replicas(report, cluster, "input", "copied", "pending", *INTERNAL)
+
+
+def check_emptied_group(report: Report, cluster: Cluster, group: str, topic: str) -> None:
+    """Kafka's broker loads a consumer group whose last member has just left an example broker."""
+    kafka = cluster.brokers[0]
+    key = struct.pack(">hh", TARGET_ASSIGNMENT_METADATA, len(group)) + group.encode()
+    cluster.move_leadership(kafka, "__consumer_offsets")
+    logs = [last_values(batches(directory)) for directory in kafka.data.glob("__consumer_offsets-*")]
+    (value,) = (log[key] for log in logs if key in log)
+    epoch, time_ms = struct.unpack(">xxixxxq", value)
+    age = time.time() - time_ms / 1000
+    report.check("an empty group's record has the time of the leave, less a minute", 60 <= age < 300, age)
+    cluster.load("consume", group, topic, "group.protocol=consumer")
+    joined = wait("a member joins", lambda: max(int(cluster.load("status", group).get("epoch", 0)), 0))
+    report.check("Kafka loads that record, and assigns the next epoch", joined == epoch + 1, [epoch, joined])
+    cluster.load("stop", group)
 
 
 def streams(report: Report, cluster: Cluster) -> None:
