@@ -1,5 +1,5 @@
 //! What was written for the released commits `0f22f80`, `5678956`, `a37e4295`, `72c2ba45`,
-//! `91446f24`, `d5cd30ce`, `4efabbd0` and `f58892ce`, and what they wrote, still works.
+//! `91446f24`, `d5cd30ce`, `4efabbd0`, `f58892ce` and `e625afd4`, and what they wrote, still works.
 
 #![allow(
     clippy::indexing_slicing,

@@ -11,6 +11,7 @@ mod docs;
 mod fetches;
 pub(crate) mod host;
 mod hosts;
+mod own_image;
 mod quorum;
 mod sql_rows;
 mod standalone;
