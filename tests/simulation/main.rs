@@ -61,6 +61,7 @@ use coverage::Coverage;
 use injected_bug::InjectedBug;
 use lasting_faults::FaultKind;
 use progress::Progress;
+use rand::seq::SliceRandom;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -97,6 +98,17 @@ fn seeds_to_run(default_count: u64) -> Range<u64> {
     let first =
         env_number("SIMULATION_FIRST_SEED").unwrap_or_else(|| seed::exact_seeds(count).start);
     first..first + count
+}
+
+/// One seed for each kind of lasting faults. A run with fewer cases draws its kinds anew each time.
+fn seeds_of_lasting_faults() -> Vec<u64> {
+    let kinds = FaultKind::ALL.len() as u64;
+    let mut seeds: Vec<_> = seeds_to_run(kinds).collect();
+    if env_number("SIMULATION_SEEDS").is_none() {
+        seeds.shuffle(&mut rand::rng());
+        seeds.truncate(usize::try_from(seed::scaled(kinds)).expect("a small number"));
+    }
+    seeds
 }
 
 fn catch_panic<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
@@ -212,7 +224,7 @@ fn clusters_commit_while_faults_last() {
     }
     let mut by_kind: BTreeMap<FaultKind, Vec<Progress>> = BTreeMap::new();
     let mut failures = Failures::default();
-    for seed in seeds_to_run(seed::scaled(FaultKind::ALL.len() as u64)) {
+    for seed in seeds_of_lasting_faults() {
         let kind = FaultKind::of(seed);
         let result = run_with_lasting_faults(seed, false).0.and_then(|progress| {
             let result = progress.check(kind);
