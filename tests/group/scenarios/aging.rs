@@ -6,7 +6,7 @@ use super::requests::{error_code, offset};
 use crate::seed::seeds;
 use crate::streams_host;
 use kafka_coordination::group::offsets::{Caller, CommitOffsets};
-use kafka_coordination::group::streams::StreamsHeartbeat;
+use kafka_coordination::group::streams::{StreamsGroupError, StreamsHeartbeat};
 use kafka_coordination::group::{
     ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupProtocol, GroupResponse, Heartbeat,
     JoinGroup, LeaveGroup, LeavingMember, SyncGroup,
@@ -128,7 +128,7 @@ impl Member {
                 self.epoch = result.as_ref().map_err(|error| error.code())?.member_epoch;
             }
             [GroupResponse::StreamsGroupHeartbeat(result)] => {
-                self.epoch = result.as_ref().map_err(|error| error.code())?.member_epoch;
+                self.epoch = result.as_ref().map_err(StreamsGroupError::code)?.member_epoch;
             }
             _ => panic!("{responses:?}"),
         }
@@ -184,7 +184,7 @@ impl Host {
             let member = Member::join(self, KINDS[index % 3], &format!("last-{index}"));
             member.is_ok_and(|member| member.commit(self) == ErrorCode::None)
         };
-        (0..).take_while(is_accepted).count()
+        (0..100).take_while(is_accepted).count()
     }
 }
 
