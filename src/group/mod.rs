@@ -221,23 +221,23 @@
 //!
 //! The crate does not see these mistakes, or sees them late:
 //!
-//! | the host leaves out | what happens |
+//! | the host | what happens |
 //! | --- | --- |
-//! | `handle_timeout` or `poll`, with a single consumer | The consumer waits five minutes for its `JoinGroup` response. No call reaches the coordinator meanwhile, so the warning comes only when consumers retry or start. |
-//! | advancing `GroupEnv::now`, if the wall clock stands still too, or the timer never fires by that clock | Consumers wait as above. Only a moving wall clock in later calls shows the mistake. |
-//! | `replay`, or some of the records | Committed offsets are lost, so consumers read records again or skip them. |
-//! | `close`, when another broker is elected | Members stay with the former coordinator, and a partition can have two consumers. |
-//! | `validate_offset_commit`, with its own store | A member that has lost a partition overwrites the offset of its successor. |
-//! | `end_transaction`, and appends the marker itself | The offsets stay pending until the next load, and consumers that need stable offsets wait. |
-//! | `configure` | The group has the broker's config. |
-//! | the sync to disk before `committed`, or the error of a failed write | A crash loses acknowledged commits. |
-//! | removing a write that it reports as failed | The next load has changes that were rolled back. |
-//! | the code `KafkaStorageError` for a failed write | Most other codes reach the client, which does not retry its commit. |
-//! | the [tombstone of a downgrade](GroupCoordinator::replay), in a table of keys | After a restart, partitions have no consumer, or two. |
-//! | storing its topic ids | After a restart, consumers find no committed offsets. |
-//! | a wall clock, or an [image offset](crate::metadata::MetadataImage::offset) that rises across restarts | After a restart, regular expressions miss new topics. |
-//! | `image_changed` or `resolved`, but only sometimes | Partitions get no consumer. The check of the image also covers only 64 topics. |
-//! | without a coordinator: [`subscribe`](Subscriptions::subscribe), [`on_image_changes`](Subscriptions::on_image_changes), [`request_refresh`](GroupMetadata::request_refresh) or [`commit`](GroupMetadata::commit) | A new topic or partition causes no rebalance, and so gets no consumer. |
+//! | leaves out `handle_timeout` or `poll`, with a single consumer | The consumer waits five minutes for its `JoinGroup` response. No call reaches the coordinator meanwhile, so the warning comes only when consumers retry or start. |
+//! | does not advance `GroupEnv::now`, if the wall clock stands still too, or the timer never fires by that clock | Consumers wait as above. Only a moving wall clock in later calls shows the mistake. |
+//! | leaves out `replay`, or some of the records | Committed offsets are lost, so consumers read records again or skip them. |
+//! | leaves out `close` when another broker is elected | Members stay with the former coordinator, and a partition can have two consumers. |
+//! | has its own store, and leaves out `validate_offset_commit` | A member that has lost a partition overwrites the offset of its successor. |
+//! | appends a marker itself, in place of `end_transaction` | The offsets stay pending until the next load, and consumers that need stable offsets wait. |
+//! | leaves out `configure` | The group has the broker's config. |
+//! | calls `committed` before the sync to disk, or ignores the error of a write | A crash loses acknowledged commits. |
+//! | keeps a write that it reports as failed | The next load has changes that were rolled back. |
+//! | reports a failed write with another code than `KafkaStorageError` | Most other codes reach the client, which does not retry its commit. |
+//! | drops the [tombstone of a downgrade](GroupCoordinator::replay) from a table of keys | After a restart, partitions have no consumer, or two. |
+//! | does not store its topic ids | After a restart, consumers find no committed offsets. |
+//! | has no wall clock, or no [image offset](crate::metadata::MetadataImage::offset) that rises across restarts | After a restart, regular expressions miss new topics. |
+//! | leaves out `image_changed` or `resolved` only sometimes | Partitions get no consumer. The check of the image also covers only 64 topics. |
+//! | has no coordinator, and leaves out [`subscribe`](Subscriptions::subscribe), [`on_image_changes`](Subscriptions::on_image_changes), [`request_refresh`](GroupMetadata::request_refresh) or [`commit`](GroupMetadata::commit) | A new topic or partition causes no rebalance, and so gets no consumer. |
 //!
 //! # Writes
 //!
