@@ -268,6 +268,7 @@
 //! | the host leaves out | what happens |
 //! | --- | --- |
 //! | `observe` | The description of an empty group is not deleted, so the group never expires. |
+//! | `loaded` before the `observe` of the replayed groups, as by polling a coordinator between its `loaded_at` and this `loaded` | The same, for each group that is empty at the load. |
 //! | `may_remove`, or the [`Belief`] in a record | A description stays in the plugin after its group is removed. |
 //! | `heartbeat` | No member is asked for its description. |
 //! | `unloaded` | Requests that wait for a write get no response, and the former coordinator still calls the plugin. |

@@ -228,10 +228,7 @@ impl Broker {
         self.leader_epoch += 1;
         let (end, epoch) = (self.end_offset(self.batches.len()), self.leader_epoch);
         let high_watermark = self.end_offset(self.committed);
-        self.call(|shard, _, env| {
-            shard.groups.loaded_at(end, high_watermark, env);
-            shard.manager.loaded(epoch, env.now).unwrap();
-        });
+        self.call(|shard, _, env| shard.loaded(epoch, end, high_watermark, env).unwrap());
     }
 
     /// The member joins with the epoch 0, and leaves with -1. Each new group has another topology.

@@ -30,6 +30,20 @@ impl Shard {
         }
     }
 
+    /// Call this after the replay.
+    fn loaded(
+        &mut self,
+        leader_epoch: i32,
+        end_offset: i64,
+        high_watermark: i64,
+        env: &mut GroupEnv<'_>,
+    ) -> Result<(), TopologyLoadError> {
+        // Until this call, the manager ignores the groups that `run` reports.
+        self.manager.loaded(leader_epoch, env.now)?;
+        self.groups.loaded_at(end_offset, high_watermark, env);
+        Ok(())
+    }
+
     /// Call this after each call of the coordinator or the manager, and at the manager's
     /// `next_deadline`. Then poll the coordinator.
     fn run(&mut self, host: &mut impl Host, env: &mut GroupEnv<'_>) {
