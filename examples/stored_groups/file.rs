@@ -34,8 +34,8 @@ pub(crate) struct FileStore<D: Disk> {
     disk: D,
     /// A file is compacted when it has doubled, and has grown by this many more bytes.
     slack: u64,
-    /// Whether the file is known to exist. A missing one is then an error, and no empty store.
-    exists: bool,
+    /// Whether a missing file is an empty store, and no error. It ends with the first load.
+    may_create: bool,
     /// `None` until a load has succeeded, and after any failure that leaves the header in doubt.
     open: Option<OpenFile<D::File>>,
 }
@@ -48,8 +48,10 @@ struct OpenFile<F> {
 }
 
 impl<D: Disk> FileStore<D> {
-    pub(crate) const fn new(disk: D, slack: u64) -> Self {
-        Self { disk, slack, exists: false, open: None }
+    /// Pass `may_create` only at the broker's first start. With it, a file that is lost, or whose
+    /// volume is not mounted, loads as an empty store, and all consumers lose their offsets.
+    pub(crate) const fn new(disk: D, slack: u64, may_create: bool) -> Self {
+        Self { disk, slack, may_create, open: None }
     }
 
     /// Replaces the file with one that has only the last value of each key. A load does that too:
@@ -58,8 +60,8 @@ impl<D: Disk> FileStore<D> {
         self.open = None;
         let rows = match self.disk.read()? {
             Some(bytes) => decode(&bytes)?,
-            None if self.exists => return Err(damaged("it has been removed")),
-            None => Rows::new(),
+            None if self.may_create => Rows::new(),
+            None => return Err(io::Error::new(ErrorKind::NotFound, "the file is missing")),
         };
         let bytes = encode(rows.iter().map(|(key, value)| (&**key, Some(&**value))));
         let length = HEADER_SIZE + bytes.len() as u64;
@@ -69,7 +71,7 @@ impl<D: Disk> FileStore<D> {
         self.disk.sync(&mut file)?;
         self.disk.rename()?;
         self.disk.sync_directory()?;
-        self.exists = true;
+        self.may_create = false;
         Ok((rows, OpenFile { file, length, checksum, compact_at: 2 * length + self.slack }))
     }
 }

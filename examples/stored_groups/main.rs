@@ -1,6 +1,6 @@
 //! A broker that has only consumer groups, of both protocols, and keeps them through restarts.
 //!
-//! `cargo run --example stored_groups --features wire -- DIRECTORY PORT`
+//! `cargo run -p kafka-coordination --features wire --example stored_groups -- DIRECTORY PORT`
 //!
 //! | file | in your broker |
 //! | --- | --- |
@@ -8,7 +8,7 @@
 //! | `file.rs` | Copy it, or implement `Store` for a table of your database. |
 //! | `topics.rs`, `topic_requests.rs` | Copy them, or implement `Image` for your metadata. |
 //! | `server.rs` | It stands in for your sockets and your other APIs. |
-//! | `main.rs` | It has the two threads, and chooses the store and the image. |
+//! | `main.rs` | It has the threads, and chooses the store and the image. |
 //!
 //! A copy needs this crate with the feature `wire`, and `crc32c`, `rand`, `regex`, `tracing` and
 //! `tracing-subscriber`. The files in the directory are no promised format.
@@ -32,17 +32,19 @@ use kafka_coordination::wire::kafka_protocol::messages::ResponseKind;
 use rand::rngs::StdRng;
 use requests::Request;
 use std::error::Error;
+use std::io::{self, Write};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{self, ExitCode};
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
-use std::{env, io, panic, thread};
+use std::{env, panic, thread};
 use store::{Completion, Job, Store};
 use topics::Topics;
 
 /// By how many bytes a file may exceed twice its size after the last compaction.
 const SLACK: u64 = 1 << 20;
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An input of the thread that owns the host.
 enum Event {
@@ -61,22 +63,29 @@ fn start_writer(mut store: impl Store + Send + 'static, events: Sender<Event>) -
     writer
 }
 
+/// A write of the topics that hangs stops the thread of the host, so another thread has to report
+/// it. The coordinator itself warns of a write of the groups that hangs.
+fn warn_without_turns(turns: &Receiver<()>) {
+    loop {
+        thread::sleep(WARNING_INTERVAL);
+        if turns.try_recv().is_err() {
+            tracing::warn!("the broker is stuck: a write of the topics may hang");
+        }
+    }
+}
+
 fn run(directory: &Path, port: u16) -> Result<(), Box<dyn Error>> {
     let in_file = |name| move |error| format!("{}: {error}", directory.join(name).display());
-    let open = |name| SystemDisk::open(directory, name).map(|disk| FileStore::new(disk, SLACK));
-    let mut store = open("groups").map_err(in_file("groups"))?;
-    // A load creates a missing file, and all consumers would lose their offsets. That is right only
-    // at the first start, which creates `topics` and then `groups`, before it takes any request.
-    let lost = |name| Err(in_file(name)(io::Error::other("the file is missing")).into());
+    let open = |name| SystemDisk::open(directory, name).map_err(in_file(name));
+    let (groups_disk, topics_disk) = (open("groups")?, open("topics")?);
+    // Only the first start may create a file. It creates `topics` and then `groups`, before it takes
+    // any request. So with `groups`, or with any change of the topics, a missing file is a lost one.
     let has_groups = directory.join("groups").try_exists()?;
-    if has_groups && !directory.join("topics").try_exists()? {
-        return lost("topics");
-    }
-    let mut topics = open("topics").and_then(Topics::load).map_err(in_file("topics"))?;
+    let topics = Topics::load(FileStore::new(topics_disk, SLACK, !has_groups));
+    let mut topics = topics.map_err(in_file("topics"))?;
+    let is_first_start = !has_groups && topics.image().offset() == 0;
+    let mut store = FileStore::new(groups_disk, SLACK, is_first_start);
     if !has_groups {
-        if topics.image().offset() > 0 {
-            return lost("groups");
-        }
         store.load().map_err(in_file("groups"))?;
     }
 
@@ -97,10 +106,14 @@ fn run(directory: &Path, port: u16) -> Result<(), Box<dyn Error>> {
     let listener = listener.map_err(|error| format!("port {port}: {error}"))?;
     let address = listener.local_addr()?;
     thread::spawn(move || server::accept(&listener, sender));
-    println!("listening on {address}");
+    _ = writeln!(io::stdout(), "listening on {address}");
 
+    let (turn, turns) = mpsc::sync_channel(1);
+    thread::spawn(move || warn_without_turns(&turns));
     loop {
-        match events.recv_timeout(host.handle_timeouts().unwrap_or(Duration::MAX)) {
+        _ = turn.try_send(());
+        let timeout = host.handle_timeouts().unwrap_or(Duration::MAX);
+        match events.recv_timeout(timeout.min(WARNING_INTERVAL / 2)) {
             Ok(Event::Completed(result)) => host.completed(result).map_err(in_file("groups"))?,
             Ok(Event::Request(request, reply)) => {
                 let changed = topic_requests::respond(&request.body, &mut topics, &mut host);
@@ -119,7 +132,9 @@ fn run(directory: &Path, port: u16) -> Result<(), Box<dyn Error>> {
 
 fn main() -> ExitCode {
     // The crate reports the mistakes of a host only in this log.
-    tracing_subscriber::fmt().with_ansi(false).with_writer(io::stderr).init();
+    let log = tracing_subscriber::fmt().with_ansi(false).with_writer(io::stderr);
+    // By default, a line that cannot be written causes a panic. So would `println!`.
+    log.log_internal_errors(false).init();
     // If only the writer's thread ended, all groups would wait for its result for ever.
     let print = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
@@ -134,7 +149,7 @@ fn main() -> ExitCode {
     };
     result.map_or_else(
         |error| {
-            eprintln!("{error}");
+            _ = writeln!(io::stderr(), "{error}");
             ExitCode::FAILURE
         },
         |()| ExitCode::SUCCESS,

@@ -27,16 +27,19 @@ use std::time::Duration;
 
 pub(crate) const ADDRESS: &str = "127.0.0.1";
 const NODE_ID: i32 = 1;
-const MAX_CONNECTIONS: usize = 500;
+/// A consumer has up to three. With the broker's own files, these fit the usual `ulimit -n` of 1,024.
+const MAX_CONNECTIONS: usize = 1000;
 const MAX_REQUEST_BYTES: u32 = 1 << 20;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
-const APIS: [(ApiKey, RangeInclusive<i16>); 8] = [
+const APIS: [(ApiKey, RangeInclusive<i16>); 9] = [
     (ApiKey::ApiVersions, 0..=4),
     (ApiKey::Metadata, 0..=13),
     (ApiKey::FindCoordinator, 0..=6),
     (ApiKey::ListOffsets, 1..=7),
     (ApiKey::Fetch, 4..=12),
+    // librdkafka sends no such `Fetch` unless this is listed. A `Produce` closes its connection.
+    (ApiKey::Produce, 3..=3),
     (ApiKey::CreateTopics, 2..=4),
     (ApiKey::CreatePartitions, 0..=3),
     (ApiKey::DeleteTopics, 1..=5),
@@ -46,11 +49,11 @@ const APIS: [(ApiKey, RangeInclusive<i16>); 8] = [
 pub(crate) fn accept(listener: &TcpListener, events: Sender<Event>) {
     let events = Arc::new(events);
     for client in listener.incoming() {
-        let events = Arc::clone(&events);
         let started = client.and_then(|client| {
             if Arc::strong_count(&events) > MAX_CONNECTIONS {
-                return Err(io::Error::other("there are too many"));
+                return Err(io::Error::other("there are `MAX_CONNECTIONS` already"));
             }
+            let events = Arc::clone(&events);
             thread::Builder::new().spawn(move || {
                 if let Err(error) = serve(&client, &events) {
                     tracing::info!(%error, "connection closed");

@@ -13,6 +13,9 @@ from logs import mark_shutdown, watch
 
 _processes = []
 
+# Put before a command, it makes each write to standard output and standard error fail, as on a full disk.
+WITH_FULL_LOG = ("sh", "-c", 'exec "$@" >/dev/full 2>&1', "sh")
+
 
 class Died(Exception):
     """The process exited, or printed nothing before the deadline."""

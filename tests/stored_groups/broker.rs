@@ -67,7 +67,7 @@ impl Machine {
     }
 
     pub(crate) fn start(&self, seed: u64) -> io::Result<Broker> {
-        let topics = Topics::load(FileStore::new(self.topics.clone(), 100))?;
+        let topics = Topics::load(FileStore::new(self.topics.clone(), 100, true))?;
         let config = GroupConfig::default()
             .with_initial_rebalance_delay_ms(500)
             .with_consumer_session_timeout_ms(SESSION_TIMEOUT_MS, (10_000, 60_000));
@@ -76,7 +76,7 @@ impl Machine {
             Inputs { clock, random: Box::new(SeededRandom::new(seed)), image: topics.image() };
         let (writer, jobs) = mpsc::channel();
         let store = ObservedStore {
-            file: FileStore::new(self.groups.clone(), 500),
+            file: FileStore::new(self.groups.clone(), 500, true),
             disk: self.groups.clone(),
             coverage: Rc::clone(&self.coverage),
             possible_rows: Rc::clone(&self.possible_rows),

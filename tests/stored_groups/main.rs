@@ -35,3 +35,4 @@ mod consumer;
 mod disk;
 mod parts;
 mod simulation;
+mod slow_store;

@@ -16,7 +16,7 @@ fn put(store: &mut impl Store, key: &[u8], value: &[u8]) {
 
 fn new_store() -> (SimulatedDisk, FileStore<SimulatedDisk>) {
     let disk = SimulatedDisk::new(0, &Coverage::default());
-    (disk.clone(), FileStore::new(disk, 1000))
+    (disk.clone(), FileStore::new(disk, 1000, true))
 }
 
 #[test]
@@ -50,7 +50,8 @@ fn rows_of_another_layout_are_refused() {
 fn a_real_file_stays_small_has_one_user_and_is_read_again() {
     let directory =
         Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("groups-{}", std::process::id()));
-    let open = || SystemDisk::open(&directory, "groups").map(|disk| FileStore::new(disk, 100));
+    let open =
+        || SystemDisk::open(&directory, "groups").map(|disk| FileStore::new(disk, 100, true));
     let mut store = open().unwrap();
     for value in 0..30 {
         put(&mut store, b"key", &[value]);
@@ -61,7 +62,18 @@ fn a_real_file_stays_small_has_one_user_and_is_read_again() {
     let mut store = open().unwrap();
     assert_eq!(store.load().unwrap(), Rows::from([(b"key".into(), vec![29])]));
     fs::remove_dir_all(directory).unwrap();
-    assert_eq!(store.load().unwrap_err().kind(), ErrorKind::InvalidData);
+    assert_eq!(store.load().unwrap_err().kind(), ErrorKind::NotFound);
+}
+
+#[test]
+fn a_missing_file_is_refused_and_not_created_unless_the_store_may_create_it() {
+    let (disk, mut first) = new_store();
+    let mut later = FileStore::new(disk.clone(), 1000, false);
+    assert_eq!(later.load().unwrap_err().kind(), ErrorKind::NotFound);
+    assert!(later.write(&Changes::new()).is_err());
+    assert_eq!(disk.0.borrow_mut().contents(), None);
+    put(&mut first, b"key", b"1");
+    assert_eq!(later.load().unwrap(), Rows::from([(b"key".into(), b"1".into())]));
 }
 
 #[test]

@@ -11,6 +11,8 @@ A member responds like a client of `client.py`, and executes other commands:
     commit OFFSET                                commits it for each partition that it has, and prints those as
                                                  `assignment` does; Java and confluent-kafka only
     committed TOPIC PARTITIONS                   prints `found PARTITION OFFSET` for each that has one; Java only
+    fetches                                      prints `found COUNT` for its Fetch requests; Java, and
+                                                 confluent-kafka with `statistics.interval.ms`
     quit                                         leaves the group and ends
 """
 

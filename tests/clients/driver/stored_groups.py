@@ -3,7 +3,9 @@
 import signal
 import socket
 import subprocess
+import time
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 
 from client import Failed
@@ -12,8 +14,8 @@ from hosts import directory
 from kinds import CONFLUENT, JAVA, WORK, Kind
 from launcher import Launcher
 from members import Group, Member
-from ports import free_ports
-from process import Process
+from ports import connections, free_ports, responds
+from process import WITH_FULL_LOG, Process
 from programs import build
 from report import Report
 
@@ -22,6 +24,9 @@ GROUP, TOPIC = "billing", "orders"
 CONFIGS = ["enable.auto.commit=false", "reconnect.backoff.max.ms=200"]
 # The leader of a classic group finds new partitions in its metadata.
 CLASSIC = {JAVA: "metadata.max.age.ms=1000", CONFLUENT: "topic.metadata.refresh.interval.ms=1000"}
+# Only its statistics show that confluent-kafka fetches.
+STATISTICS = {JAVA: [], CONFLUENT: ["statistics.interval.ms=200"]}
+MAX_CONNECTIONS = 1000
 # Too large, empty, of an unknown API, and a JoinGroup that ends early.
 BAD_FRAMES = b"\x7f\xff\xff\xff", b"\0\0\0\0", b"\0\0\0\x08\x7f\0\0\0\0\0\0\0", b"\0\0\0\x0a\0\x0b\0\0\0\0\0\0\0\0"
 
@@ -56,6 +61,23 @@ class Example:
             connection.sendall(frame)
             return connection.recv(1) == b""
 
+    def refuses_only_extra_connections(self) -> bool:
+        """No other client may be connected."""
+        with connections(self.port) as connect:
+            served = [it for it in (connect() for _ in range(MAX_CONNECTIONS + 3)) if responds(it)]
+            return len(served) == MAX_CONNECTIONS and all(map(responds, served))
+
+    def goes_on_with_full_log(self) -> bool:
+        """It prints its address, and logs each bad frame."""
+        self._process.kill()
+        self._process = Process("the example", [*WITH_FULL_LOG, *self._command], self._log, is_server=True)
+        deadline = time.monotonic() + 30
+        while self._process.running() and time.monotonic() < deadline:
+            with suppress(ConnectionError), connections(self.port) as connect:
+                return all(map(self.disconnects_after, BAD_FRAMES)) and responds(connect())
+            time.sleep(0.1)
+        return False
+
     def stop(self) -> None:
         """Does nothing: the example has no counters, and is killed when the scenario ends."""
 
@@ -72,7 +94,8 @@ class Scenario:
         client.quit()
 
     def join(self, kind: Kind, protocol: str, command: str = "subscribe", topic: str = TOPIC) -> Member:
-        configs = CONFIGS + ([CLASSIC[kind], "heartbeat.interval.ms=500"] if protocol == "classic" else [])
+        classic = [CLASSIC[kind], "heartbeat.interval.ms=500"] if protocol == "classic" else []
+        configs = CONFIGS + STATISTICS[kind] + classic
         log = self._launcher.log(f"{kind.name}-{protocol}")
         member = Member(kind, self._launcher.commands[kind], GROUP, protocol, self._example.address, log, configs)
         member.number = len(self._group.members) + 1
@@ -112,6 +135,14 @@ class Scenario:
             raise Failed(f"{when}, the members have {self._group.describe()} of {self._partitions} partitions")
         self._report.check(f"{when}: each partition has one owner, and none had two", not self._shared, self._shared)
 
+    def check_fetches(self) -> None:
+        def without_fetch() -> list[int]:
+            return [member.number for member in self._group.members if int(member.do("fetches")[0][0]) == 0]
+
+        self._group.until(lambda: not without_fetch())
+        members = without_fetch()
+        self._report.check(f"each of the {len(self._group.members)} members fetches", not members, members)
+
     def commit(self) -> None:
         for member in self._group.members:
             self._offset += 1
@@ -127,6 +158,9 @@ class Scenario:
 
 
 def kills(report: Report, example: Example, launcher: Launcher) -> None:
+    report.check("only the connections beyond its limit are refused", example.refuses_only_extra_connections())
+    report.check("it goes on when its log cannot be written", example.goes_on_with_full_log())
+    example.kill_and_start()
     report.check("a bad frame closes its connection", all(map(example.disconnects_after, BAD_FRAMES)))
     scenario = Scenario(report, example, launcher)
     for kind in (CONFLUENT, JAVA):
@@ -140,6 +174,7 @@ def kills(report: Report, example: Example, launcher: Launcher) -> None:
 
     newer = [scenario.join(CONFLUENT, "consumer"), scenario.join(JAVA, "consumer", "match", "ord.*")]
     scenario.check_owners("two members of the consumer protocol join")
+    scenario.check_fetches()
     scenario.commit()
     scenario.grow()
     scenario.kill("while partitions are added")

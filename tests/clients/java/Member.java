@@ -57,6 +57,7 @@ public final class Member {
             case "grow" -> grow(words[1], Integer.parseInt(words[2]));
             case "commit" -> commit(Long.parseLong(words[1]));
             case "committed" -> printCommitted(words[1], Integer.parseInt(words[2]));
+            case "fetches" -> printFetchCount();
             case "state" -> printState();
             default -> throw new IllegalArgumentException("unknown command " + words[0]);
         }
@@ -102,6 +103,14 @@ public final class Member {
         try (Admin admin = Admin.create(Map.of("bootstrap.servers", broker))) {
             admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(partitions))).all().get();
         }
+    }
+
+    private void printFetchCount() {
+        consumer.metrics().forEach((name, metric) -> {
+            if (name.name().equals("fetch-total")) {
+                System.out.println("found " + ((Number) metric.metricValue()).longValue());
+            }
+        });
     }
 
     private void printState() throws Exception {

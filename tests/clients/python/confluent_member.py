@@ -1,5 +1,6 @@
 """A member of a consumer group, using confluent-kafka."""
 
+import json
 import sys
 
 from confluent_kafka import Consumer, TopicPartition
@@ -12,15 +13,23 @@ class Member:
     def __init__(self, group, protocol, broker, *configs):
         self._group = group
         self._broker = {"bootstrap.servers": broker}
+        self._statistics = {"brokers": {}}
         self._consumer = Consumer(
             {
                 **self._broker,
                 "group.id": group,
                 "group.protocol": protocol,
                 "auto.offset.reset": "earliest",
+                "stats_cb": self._keep_statistics,
                 **dict(config.split("=", 1) for config in configs),
             }
         )
+
+    def _keep_statistics(self, text: str) -> None:
+        self._statistics = json.loads(text)
+
+    def fetch_count(self) -> int:
+        return sum(broker["req"]["Fetch"] for broker in self._statistics["brokers"].values())
 
     def subscribe(self, topics):
         self._consumer.subscribe(topics)

@@ -32,6 +32,8 @@ def _execute(consumer, words):
         case ["commit", offset]:
             for topic, partition in consumer.commit(int(offset)):
                 print("assigned", topic, partition)
+        case ["fetches"]:
+            print("found", consumer.fetch_count())
         case ["state"]:
             print("found", consumer.state())
         case _:
