@@ -1,4 +1,5 @@
-//! A disk in memory, which can lose its power between any two steps of a call.
+//! A disk in memory, which can lose its power between any two steps of a call, and whose syncs
+//! can fail as those of Linux do.
 
 use super::super::host::{Disk, Identity};
 use bytes::Bytes;
@@ -7,8 +8,9 @@ use kafka_coordination::kraft::message::LogBatch;
 use kafka_coordination::kraft::{ElectionState, Persist};
 use kafka_coordination::{Random, SeededRandom};
 use std::cell::{RefCell, RefMut};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::mem::take;
 use std::num::NonZeroU32;
 use std::rc::Rc;
 
@@ -17,17 +19,23 @@ use std::rc::Rc;
 pub(crate) struct MemoryDisk(pub(crate) Rc<RefCell<Content>>);
 
 pub(crate) struct Content {
-    /// The power fails at the next step for which this is true, given the step's name.
+    /// The power fails at the next step for which this is true, given the step's name. At a step
+    /// that writes back, only that sync fails: its data stays readable, and no later sync writes it.
     pub(crate) fails_at: Box<dyn FnMut(&'static str) -> bool>,
     has_failed: bool,
+    has_failed_sync: bool,
     random: SeededRandom,
     identity: Option<Identity>,
     election: Option<ElectionState>,
     synced_end_offset: i64,
+    /// The synced end offset after a power failure.
+    durable_synced_end_offset: i64,
     /// The last offset and the bytes of each batch, in the order of their appends.
     pub(crate) batches: Vec<(i64, Bytes)>,
     /// The number of batches at the end of the log that a power failure may lose.
     unsynced_count: usize,
+    /// The last offset of each batch whose sync has failed.
+    unwritten: BTreeSet<i64>,
     snapshots: BTreeMap<OffsetAndEpoch, Bytes>,
 }
 
@@ -42,7 +50,13 @@ impl Content {
         if index >= self.batches.len() - self.unsynced_count {
             self.unsynced_count -= 1;
         }
-        self.batches.remove(index);
+        let (last_offset, _) = self.batches.remove(index);
+        self.unwritten.remove(&last_offset);
+    }
+
+    fn write_back(&mut self, step: &'static str) -> io::Result<()> {
+        self.has_failed_sync = (self.fails_at)(step);
+        if self.has_failed_sync { Err(io::Error::other("the sync has failed")) } else { Ok(()) }
     }
 }
 
@@ -51,12 +65,15 @@ impl MemoryDisk {
         Self(Rc::new(RefCell::new(Content {
             fails_at: Box::new(|_| false),
             has_failed: false,
+            has_failed_sync: false,
             random: SeededRandom::new(seed),
             identity: None,
             election: None,
             synced_end_offset: 0,
+            durable_synced_end_offset: 0,
             batches: Vec::new(),
             unsynced_count: 0,
+            unwritten: BTreeSet::new(),
             snapshots: BTreeMap::new(),
         })))
     }
@@ -65,11 +82,22 @@ impl MemoryDisk {
         self.0.borrow().has_failed
     }
 
-    /// Loses some of the batches that are not synced. The disk works again afterwards.
+    /// Whether a sync has failed since the last call.
+    pub(crate) fn take_failed_sync(&self) -> bool {
+        take(&mut self.0.borrow_mut().has_failed_sync)
+    }
+
+    /// Loses some of the batches that are not synced, and the log ends at the first one whose sync
+    /// has failed. The disk works again afterwards.
     pub(crate) fn lose_power(&self) {
         let content = &mut *self.0.borrow_mut();
         let lost_count = content.up_to(content.unsynced_count);
         content.batches.truncate(content.batches.len() - lost_count);
+        let unwritten = take(&mut content.unwritten);
+        if let Some(hole) = content.batches.iter().position(|(last, _)| unwritten.contains(last)) {
+            content.batches.truncate(hole);
+        }
+        content.synced_end_offset = content.durable_synced_end_offset;
         content.unsynced_count = 0;
         content.has_failed = false;
     }
@@ -108,7 +136,10 @@ impl Disk for MemoryDisk {
     }
 
     fn store_synced_end_offset(&mut self, offset: i64) -> io::Result<()> {
-        self.step("store the synced end offset")?.synced_end_offset = offset;
+        let mut content = self.step("store the synced end offset")?;
+        content.synced_end_offset = offset;
+        content.write_back("write back the synced end offset")?;
+        content.durable_synced_end_offset = offset;
         Ok(())
     }
 
@@ -127,8 +158,12 @@ impl Disk for MemoryDisk {
     }
 
     fn sync_log(&mut self) -> io::Result<()> {
-        self.step("sync")?.unsynced_count = 0;
-        Ok(())
+        let content = &mut *self.step("sync")?;
+        let count = take(&mut content.unsynced_count);
+        content.write_back("write back the log").inspect_err(|_| {
+            let unsynced = content.batches.iter().rev().take(count);
+            content.unwritten.extend(unsynced.map(|(last_offset, _)| last_offset));
+        })
     }
 
     fn truncate_log(&mut self, end_offset: i64) -> io::Result<()> {

@@ -264,8 +264,12 @@ impl Quorum {
         result.or_else(|error| self.handle_failure(id, &*error))
     }
 
-    /// A node crashes when its disk loses power. Any other error is a bug.
+    /// A node exits when a sync fails, and crashes when its disk loses power. Any other error is a bug.
     fn handle_failure(&mut self, id: i32, error: &dyn std::error::Error) -> Result<()> {
+        if self.node(id)?.disk.take_failed_sync() {
+            self.node(id)?.host = None;
+            return Ok(());
+        }
         if self.node(id)?.disk.has_failed() {
             return self.crash(id);
         }

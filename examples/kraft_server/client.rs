@@ -1,4 +1,4 @@
-//! The clients of a quorum: one sends commands, and one changes the voters.
+//! The clients of a quorum: one sends commands, and one lists and changes the voters.
 //!
 //! The frame of a command is [`COMMAND_PREFIX`] and the command. Its response is a 0 and the response
 //! of the state machine, a 1 for `Outcome::Rejected`, or a 2 for `Outcome::Unknown`.
@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 
 /// A request of Kafka's begins with its API key, which is never -1.
 pub(crate) const COMMAND_PREFIX: &[u8] = &[0xff, 0xff];
+/// The frame that asks for the voters. Its response is text, or is empty if the node does not lead.
+pub(crate) const DESCRIBE: &[u8] = &[0xff, 0xfe];
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,6 +50,17 @@ pub(crate) fn send(nodes: &[Address], command: &[u8]) -> Result<Bytes> {
             Some(1) => Ok(Attempt::Retry("it does not lead, or is busy".into())),
             _ => Err(format!("{unknown}: the leader has changed").into()),
         }
+    })
+}
+
+pub(crate) fn describe(nodes: &[Address]) -> Result<Bytes> {
+    at_leader(nodes, |connection| {
+        let text = connection.exchange(DESCRIBE, Instant::now() + RESPONSE_TIMEOUT)?;
+        Ok(if text.is_empty() {
+            Attempt::Retry("it does not lead".into())
+        } else {
+            Attempt::Done(text)
+        })
     })
 }
 

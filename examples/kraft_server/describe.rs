@@ -1,8 +1,10 @@
 //! The requests that change nothing, and that a replica leaves to its host.
 
+use super::client::DESCRIBE;
 use super::host::Result;
 use bytes::Bytes;
-use kafka_coordination::kraft::{DescribeVersion, Replica};
+use kafka_coordination::kraft::format::DynamicVoter;
+use kafka_coordination::kraft::{DescribeVersion, Replica, ReplicaRole};
 use kafka_coordination::wire::kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_coordination::wire::kafka_protocol::messages::{
     ApiKey, DescribeClusterRequest, DescribeClusterResponse, RequestKind,
@@ -13,6 +15,7 @@ use kafka_coordination::wire::kraft::{
 };
 use kafka_coordination::wire::{Preamble, WireError, decode_request};
 use kafka_coordination::{Clock, ErrorCode};
+use std::fmt::Write;
 
 const APIS: [ApiKey; 3] = [ApiKey::ApiVersions, ApiKey::DescribeQuorum, ApiKey::DescribeCluster];
 /// The `endpoint_type` of controllers.
@@ -24,6 +27,9 @@ pub(crate) fn respond(
     frame: &Bytes,
     clock: &impl Clock,
 ) -> Result<Option<Bytes>> {
+    if frame == DESCRIBE {
+        return Ok(Some(describe_voters(replica)?.into()));
+    }
     let preamble = Preamble::read(frame)?;
     let Some(key) = APIS.into_iter().find(|&key| key as i16 == preamble.api_key) else {
         return Ok(None);
@@ -54,6 +60,22 @@ pub(crate) fn respond(
         Err(error) => Err(error),
     };
     Ok(Some(response?))
+}
+
+/// A line with the leader's id, and one for each voter, as `format` has printed it.
+fn describe_voters(replica: &Replica) -> Result<String> {
+    // The voters of any other node can be stale.
+    let Some(leader_id) = replica.leader_id().filter(|_| replica.role() == ReplicaRole::Leader)
+    else {
+        return Ok(String::new());
+    };
+    let mut text = format!("leader {leader_id}\n");
+    for voter in replica.control_log().voters() {
+        let at = voter.endpoints.get(&replica.config().listener).ok_or("a voter has no address")?;
+        let directory_id = voter.key.directory_id.ok_or("a voter has no directory id")?;
+        writeln!(text, "{}", DynamicVoter::new(voter.key.id, &*at.host, at.port, directory_id)?)?;
+    }
+    Ok(text)
 }
 
 /// `kafka-metadata-quorum` finds the leader by this request.

@@ -33,7 +33,7 @@ pub(crate) struct Settings {
     /// How long a snapshot and the log after it stay once there is a newer one. A download that takes
     /// longer can start again for ever.
     pub(crate) snapshot_retention_ms: u32,
-    /// How long a command waits for others, with which it shares a batch and a sync.
+    /// How long a command waits for later ones. Those that have arrived share its batch anyway.
     pub(crate) append_linger_ms: u32,
 }
 
@@ -192,6 +192,8 @@ impl<D: Disk, R: Random> Host<D, R> {
             format!("{error}. If the disk is damaged, format a new one and add it as a new voter")
         })?;
         let end_offset = storage.log.end_offset();
+        // If the last sync of this offset has failed, the disk can still have a higher one.
+        lower_synced_end_offset(&mut disk, end_offset)?;
         discard(&mut disk, obsolete)?;
         disk.truncate_log(end_offset)?;
         sync(&mut disk, end_offset)?;
@@ -355,11 +357,17 @@ impl<D: Disk, R: Random> Host<D, R> {
             return Ok(());
         }
         let header = self.replica.control_log().snapshot_header(id.offset, now)?;
-        let records = self.state.snapshot();
-        self.disk.store_snapshot(id, &encode_snapshot(id, &header, &records, now)?)?;
+        let bytes = encode_snapshot(id, &header, &self.state.snapshot(), now)?;
+        self.disk.store_snapshot(id, &bytes)?;
         self.replica.snapshot_made(id);
         let retention_ms = self.settings.snapshot_retention_ms.into();
         self.next_deletion = Some((clock.monotonic().saturating_add(retention_ms), id));
+        if bytes.len() > MAX_DOWNLOAD_BYTES {
+            tracing::warn!(
+                bytes = bytes.len(),
+                "the snapshot is larger than `MAX_DOWNLOAD_BYTES`: a node that needs it will stop"
+            );
+        }
         Ok(())
     }
 
@@ -380,14 +388,18 @@ fn recover(disk: &impl Disk) -> Result<(Storage, Discard)> {
         let records = control_records(&disk.read_snapshot(id, 0, usize::MAX)?);
         recovery.add_snapshot(id, records.map_err(|error| format!("snapshot {id}: {error}"))?)?;
     }
+    let synced = disk.synced_end_offset()?;
     let mut offset = 0;
     while let batches @ [.., last] = &read_batches(disk, offset)?[..] {
-        batches.iter().try_for_each(|batch| recovery.add_batch(batch))?;
+        // After a failed sync, later batches can be read, but no sync will ever write them.
+        for batch in batches.iter().filter(|batch| batch.base_offset < synced) {
+            recovery.add_batch(batch)?;
+        }
         offset = last.last_offset + 1;
     }
     let (storage, obsolete) = recovery.finish(disk.election()?);
     // The node would vote as if it still had its records, or vote twice in one epoch.
-    let (end, synced) = (storage.log.end_offset(), disk.synced_end_offset()?);
+    let end = storage.log.end_offset();
     if end < synced {
         return Err(format!("the log ends at offset {end}, but was synced up to {synced}").into());
     }

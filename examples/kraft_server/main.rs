@@ -37,17 +37,20 @@ const USAGE: &str = "the arguments are one of:
   bootstrap DIRECTORY VOTER,VOTER...              only for the first voters of a quorum
   run DIRECTORY NODES [SETTING=NUMBER...]         NODES is HOST:PORT,HOST:PORT...
   send NODES WORD...                              prints the response to this command
+  describe NODES                                  prints the leader's id, and each VOTER
   add-voter NODES VOTER
   remove-voter NODES VOTER
 A SETTING is records_per_snapshot, snapshot_retention_ms or append_linger_ms.";
 
 fn main() -> ExitCode {
     // The crate names each mistake of its host in this log, with the field `host_must`.
-    tracing_subscriber::fmt().with_ansi(false).with_writer(io::stderr).init();
+    let log = tracing_subscriber::fmt().with_ansi(false).with_writer(io::stderr);
+    // By default, a line that cannot be written causes a panic. So would `eprintln!`.
+    log.log_internal_errors(false).init();
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     let words: Option<Vec<_>> = arguments.iter().map(|argument| argument.to_str()).collect();
     let Err(error) = execute(&words.unwrap_or_default()) else { return ExitCode::SUCCESS };
-    eprintln!("error: {error}");
+    let _is_lost = writeln!(io::stderr(), "error: {error}");
     ExitCode::FAILURE
 }
 
@@ -73,6 +76,9 @@ fn execute(arguments: &[&str]) -> Result<()> {
         ["send", nodes, ref words @ ..] => {
             let response = client::send(&parse_nodes(nodes)?, words.join(" ").as_bytes())?;
             Ok(io::stdout().write_all(&[&*response, b"\n"].concat())?)
+        }
+        ["describe", nodes] => {
+            Ok(io::stdout().write_all(&client::describe(&parse_nodes(nodes)?)?)?)
         }
         ["add-voter", nodes, voter] => {
             client::add_voter(&parse_nodes(nodes)?, voter_node(&parse(voter)?))
@@ -100,7 +106,7 @@ fn parse_settings(words: &[&str]) -> Result<Settings> {
     let mut settings = Settings {
         records_per_snapshot: 10_000,
         snapshot_retention_ms: 300_000,
-        append_linger_ms: 25,
+        append_linger_ms: 0,
     };
     for word in words {
         match word.split_once('=') {

@@ -4,38 +4,42 @@
 use super::client::{COMMAND_PREFIX, encode_outcome};
 use super::connection::{Connection, MAX_REQUEST_BYTES, Until};
 use super::describe;
-use super::files::FileDisk;
-use super::host::{Disk, Host, LISTENER, Output, Result};
+use super::host::{Disk, Host, LISTENER, Outcome, Output, Result};
 use bytes::Bytes;
-use kafka_coordination::kraft::Correlation;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::message::{Node, Request, Response};
 use kafka_coordination::kraft::voters::ListenerName;
+use kafka_coordination::kraft::{Correlation, ReplicaRole};
 use kafka_coordination::wire::kraft::{Received, ReplyTo};
 use kafka_coordination::{Clock, ErrorCode, RequestId, SeededRandom, SystemClock};
 use std::collections::HashMap;
 use std::error::Error;
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::mpsc::{self, Sender, SyncSender};
+use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+/// A later connection is a spare one: its first command is rejected, and closes it.
 const MAX_CONNECTIONS: usize = 500;
+/// Without these, clients could take the connections that an election needs.
+const MAX_SPARE_CONNECTIONS: usize = 100;
 /// An inbound connection is closed if a request, or the response to it, takes longer.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// After this time without a leader, a node logs a warning.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// A spare connection is closed after this time without a request.
+const SPARE_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A warning is repeated at this interval while its cause lasts.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-enum Event {
+pub(crate) enum Event {
     /// The frame of a request, and where to send that of its response.
     Request(Bytes, Sender<Bytes>),
     /// The response to an outbound request, and its connection unless that has failed.
     Response(Correlation, Response, Option<(Address, Connection)>),
 }
 
-struct Server {
-    host: Host<FileDisk, SeededRandom>,
+pub(crate) struct Server<D> {
+    host: Host<D, SeededRandom>,
     clock: SystemClock,
     events: SyncSender<Event>,
     next_id: u64,
@@ -44,42 +48,72 @@ struct Server {
     /// Those that await an [`Output::Outcome`].
     commands: HashMap<RequestId, Sender<Bytes>>,
     idle_connections: HashMap<Address, Connection>,
-    /// When to warn, unless a leader is known by then.
+    /// When to warn, unless this node leads or fetches from a leader by then.
     leader_deadline: Instant,
 }
 
 /// Returns only if the disk or the replica fails. `clock` is the one that has started the host.
-pub(crate) fn run(host: Host<FileDisk, SeededRandom>, clock: SystemClock) -> Result<()> {
+pub(crate) fn run(host: Host<impl Disk, SeededRandom>, clock: SystemClock) -> Result<()> {
     let node = host.disk.identity()?.ok_or("the disk is not formatted")?.node;
     let listener = TcpListener::bind((node.host(), node.port()));
     let listener = listener.map_err(|error| format!("{node} cannot listen: {error}"))?;
     let (events, inbox) = mpsc::sync_channel(MAX_CONNECTIONS);
-    let mut server = Server {
-        host,
-        clock,
-        events: events.clone(),
-        next_id: 0,
-        requests: HashMap::new(),
-        commands: HashMap::new(),
-        idle_connections: HashMap::new(),
-        leader_deadline: Instant::now() + LEADER_TIMEOUT,
-    };
+    let mut server = Server::new(host, clock, events.clone());
     thread::spawn(move || accept(&listener, events));
+    let (turn, turns) = mpsc::sync_channel(1);
+    thread::spawn(move || warn_without_turns(&turns));
     loop {
-        server.send_outputs()?;
-        server.warn_without_leader();
-        if let Ok(event) = inbox.recv_timeout(server.time_to_deadline().min(LEADER_TIMEOUT)) {
-            server.handle(event);
-            server.host.execute_effects(&server.clock)?;
-        }
-        if server.time_to_deadline().is_zero() {
-            server.host.replica.handle_timeout(&mut server.host.random, server.clock.monotonic());
-            server.host.execute_effects(&server.clock)?;
+        server.turn(&inbox)?;
+        let _is_full = turn.try_send(());
+    }
+}
+
+/// A disk that hangs stops the thread of the host, so another thread has to report it.
+fn warn_without_turns(turns: &Receiver<()>) {
+    loop {
+        thread::sleep(WARNING_INTERVAL);
+        if turns.try_recv().is_err() {
+            tracing::warn!("this node is stuck: its disk or its state machine does not return");
         }
     }
 }
 
-impl Server {
+impl<D: Disk> Server<D> {
+    pub(crate) fn new(
+        host: Host<D, SeededRandom>,
+        clock: SystemClock,
+        events: SyncSender<Event>,
+    ) -> Self {
+        Self {
+            host,
+            clock,
+            events,
+            next_id: 0,
+            requests: HashMap::new(),
+            commands: HashMap::new(),
+            idle_connections: HashMap::new(),
+            leader_deadline: Instant::now() + WARNING_INTERVAL,
+        }
+    }
+
+    /// Sends the outputs of the last turn, and then handles the events that wait, and the timer.
+    pub(crate) fn turn(&mut self, inbox: &Receiver<Event>) -> Result<()> {
+        self.send_outputs()?;
+        self.warn_without_leader();
+        let first = inbox.recv_timeout(self.time_to_deadline().min(WARNING_INTERVAL / 2));
+        // The limit gives the timer its turn while events never cease.
+        for event in first.into_iter().chain(inbox.try_iter()).take(MAX_CONNECTIONS) {
+            self.handle(event);
+            self.host.execute_effects(&self.clock)?;
+        }
+        // Only this call writes commands, so those above share a batch and a flush.
+        if self.time_to_deadline().is_zero() {
+            self.host.replica.handle_timeout(&mut self.host.random, self.clock.monotonic());
+            self.host.execute_effects(&self.clock)?;
+        }
+        Ok(())
+    }
+
     fn time_to_deadline(&self) -> Duration {
         let Some(deadline) = self.host.replica.next_deadline() else { return Duration::MAX };
         Duration::from_millis(deadline.millis_since(self.clock.monotonic()).max(0).unsigned_abs())
@@ -88,7 +122,8 @@ impl Server {
     /// A node that was set up wrongly waits like any other, so only the time shows the mistake.
     fn warn_without_leader(&mut self) {
         let replica = &self.host.replica;
-        if replica.leader_id().is_none() {
+        // `leader_id` would not do: a follower keeps the id of a leader that is long gone.
+        if replica.role() != ReplicaRole::Leader {
             if Instant::now() < self.leader_deadline {
                 return;
             }
@@ -99,7 +134,7 @@ impl Server {
                  voters had `bootstrap` with what `format` printed, and that all have one cluster id"
             );
         }
-        self.leader_deadline = Instant::now() + LEADER_TIMEOUT;
+        self.leader_deadline = Instant::now() + WARNING_INTERVAL;
     }
 
     fn handle(&mut self, event: Event) {
@@ -112,6 +147,9 @@ impl Server {
             }
             Event::Response(correlation, response, connection) => {
                 self.idle_connections.extend(connection);
+                if is_successful_fetch(&response) {
+                    self.leader_deadline = Instant::now() + WARNING_INTERVAL;
+                }
                 let Host { replica, random, .. } = &mut self.host;
                 replica.handle_response(correlation, response, random, self.clock.monotonic());
             }
@@ -184,19 +222,38 @@ impl Server {
     }
 }
 
+fn is_successful_fetch(response: &Response) -> bool {
+    let error = match response {
+        Response::Fetch(answer) => answer.partition.as_ref().map(|it| it.error),
+        Response::FetchSnapshot(answer) => answer.partition.as_ref().map(|it| it.error),
+        _ => None,
+    };
+    error == Some(ErrorCode::None)
+}
+
 fn accept(listener: &TcpListener, events: SyncSender<Event>) {
     // Each connection holds one reference.
     let events = Arc::new(events);
+    let mut next_warning = Instant::now();
     loop {
         let accepted = listener.accept().and_then(|(socket, _)| {
-            if Arc::strong_count(&events) > MAX_CONNECTIONS {
-                return Err(io::Error::other("there are `MAX_CONNECTIONS` already"));
+            let count = Arc::strong_count(&events);
+            let is_spare = count > MAX_CONNECTIONS;
+            if is_spare && next_warning <= Instant::now() {
+                tracing::warn!("there are `MAX_CONNECTIONS` already, so new clients are refused");
+                next_warning = Instant::now() + WARNING_INTERVAL;
+            }
+            // No pause follows this refusal, since a peer may be waiting behind many clients.
+            if count > MAX_CONNECTIONS + MAX_SPARE_CONNECTIONS {
+                return Ok(());
             }
             let events = Arc::clone(&events);
             thread::Builder::new().spawn(move || {
-                let Err(error) = serve(&socket, &events);
-                log_closed_connection(&*error);
-            })
+                if let Err(error) = serve(&socket, is_spare, &events) {
+                    log_closed_connection(&*error);
+                }
+            })?;
+            Ok(())
         });
         if let Err(error) = accepted {
             tracing::warn!(%error, "a connection is refused");
@@ -205,10 +262,15 @@ fn accept(listener: &TcpListener, events: SyncSender<Event>) {
     }
 }
 
-fn serve(socket: &TcpStream, events: &SyncSender<Event>) -> Result<std::convert::Infallible> {
+fn serve(socket: &TcpStream, is_spare: bool, events: &SyncSender<Event>) -> Result<()> {
     socket.set_nodelay(true)?;
+    let idle_timeout = if is_spare { SPARE_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
     loop {
-        let request = Until(Instant::now() + IDLE_TIMEOUT, socket).read_frame(MAX_REQUEST_BYTES)?;
+        let request = Until(Instant::now() + idle_timeout, socket).read_frame(MAX_REQUEST_BYTES)?;
+        if is_spare && request.starts_with(COMMAND_PREFIX) {
+            let rejected = encode_outcome(&Outcome::Rejected);
+            return Until(Instant::now() + idle_timeout, socket).write_frame(&rejected);
+        }
         let (respond, response) = mpsc::channel();
         events.send(Event::Request(request, respond)).map_err(|_| "the node has stopped")?;
         let response = response.recv_timeout(IDLE_TIMEOUT).map_err(io::Error::other)?;

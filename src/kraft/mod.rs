@@ -97,6 +97,7 @@
 //! | executes a later effect before a `Persist` is durable | The same. |
 //! | starts an empty disk with its old directory id, or drops damaged records that were flushed | The node votes as if it had its records, and committed ones can be lost. |
 //! | takes a damaged batch for a torn one, or starts with a log that ends below the offset that it has synced | The same. |
+//! | starts with batches whose sync has failed, also if it syncs them again | The same: they can be read, but are not on the disk. |
 //! | keeps a connection whose response takes longer than [`request_timeout_ms`](ReplicaConfig::request_timeout_ms) | Later requests wait behind a lost one, and the quorum can stay without a leader. |
 //! | leaves a gap in a crash, as by truncating from the front | The [`Recovery`] refuses the log. |
 //! | gives a later node a bootstrap checkpoint with other voters | There can be two quorums. |

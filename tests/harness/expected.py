@@ -285,8 +285,8 @@ CONTROLLERS = [
     r"\S+\.UnsupportedVersionException: There is no finalized MetadataVersion",
     # The example controller has no metadata image, so as a leader it does not serve registrations.
     r"UnsupportedVersionException: The node does not support CONTROLLER_REGISTRATION",
-    # The scenario `server` lets a node run alone, and sends it invalid frames.
-    r"kraft_server::server: this node knows no leader",
+    # The scenario `server` lets a node run alone, hangs a disk, and sends invalid frames and too many clients.
+    r"kraft_server::server: (this node knows no leader|this node is stuck|there are `MAX_CONNECTIONS` already)",
     r"kraft_server::server: (invalid request|connection closed error=a frame of 2147483647 bytes)",
 ]
 
@@ -333,7 +333,7 @@ PROVOKED_BY_CLIENTS = {
     "idempotent": LOST_CONNECTIONS,
     "host-memory": LOST_CONNECTIONS,
     "host-objects": LOST_CONNECTIONS,
-    "host-stored-groups": LOST_CONNECTIONS,
+    "host-stored-groups": [*LOST_CONNECTIONS, r"there are `MAX_CONNECTIONS` already"],
     "diskless-directory": LATE_LEASE,
     "diskless-retention": [*LOST_CONNECTIONS, *LATE_LEASE],
     "diskless-compaction": [*KILLED_STREAMS, *LATE_LEASE],

@@ -1,22 +1,34 @@
-//! The host of `examples/kraft_server`, through power failures at any step of its disk, partitions,
-//! delays, lost records and changes of the voters. `STORAGE_SEEDS` is the number of runs, and
-//! `STORAGE_SEED` replays one. `tests/controllers` runs the whole program.
+//! The host of `examples/kraft_server`, through power failures at any step of its disk, failed syncs,
+//! partitions, delays, lost records and changes of the voters. `STORAGE_SEEDS` is the number of runs,
+//! and `STORAGE_SEED` replays one. `tests/controllers` runs the whole program.
 
 #[cfg(feature = "wire")]
-#[allow(dead_code, reason = "only the program limits requests")]
+#[allow(dead_code, reason = "only the program is a client")]
+#[path = "../../examples/kraft_server/client.rs"]
+mod client;
+#[cfg(feature = "wire")]
 #[path = "../../examples/kraft_server/connection.rs"]
 mod connection;
+#[cfg(feature = "wire")]
+#[path = "../../examples/kraft_server/describe.rs"]
+mod describe;
 #[allow(dead_code, reason = "only the program calls `main`")]
 #[path = "../../examples/kraft.rs"]
 mod example;
 #[cfg(feature = "std")]
 #[path = "../../examples/kraft_server/files.rs"]
 mod files;
+#[cfg(feature = "wire")]
+#[allow(dead_code, reason = "only the program listens")]
+#[path = "../../examples/kraft_server/server.rs"]
+mod server;
 
 #[cfg(feature = "std")]
 mod on_files;
 #[cfg(feature = "wire")]
 mod on_sockets;
+#[cfg(feature = "wire")]
+mod under_load;
 
 use crate::choices::Choices;
 use crate::events::without_host_mistakes;
@@ -33,12 +45,14 @@ use std::rc::Rc;
 
 const NODES: [i32; 4] = [1, 2, 3, 4];
 
-/// The steps of a disk at which its power fails, each with the mean number of such steps before that.
-const FAILURES: [(&str, usize); 10] = [
+/// The steps of a disk at which it fails, each with the mean number of such steps before that.
+const FAILURES: [(&str, usize); 12] = [
     ("store the election state", 30),
     ("append", 150),
     ("sync", 100),
     ("store the synced end offset", 150),
+    ("write back the log", 100),
+    ("write back the synced end offset", 150),
     ("truncate", 4),
     ("read the log", 500),
     ("delete a batch", 25),
@@ -274,6 +288,53 @@ fn no_acknowledged_write_is_lost() {
 #[test]
 fn the_story_of_the_example_runs() {
     without_host_mistakes(example::simulation::run).unwrap();
+}
+
+/// Makes the disk of a node fail at these steps, each once and in this order.
+fn fail_at(quorum: &Quorum, id: i32, mut steps: &'static [&str]) {
+    quorum.nodes[&id].disk.0.borrow_mut().fails_at =
+        Box::new(move |step| steps.first() == Some(&step) && steps.split_off_first().is_some());
+}
+
+#[test]
+fn a_write_after_a_failed_sync_survives_a_power_failure() -> Result<()> {
+    let mut quorum = Quorum::new(1, &[1], SETTINGS, 0)?;
+    let execute = |quorum: &mut Quorum, command: &'static str| -> Result<_> {
+        quorum.advance(5_000)?;
+        let request = quorum.request(1, |id| Input::Command(id, command.into()));
+        quorum.advance(1_000)?;
+        Ok(quorum.outcomes.remove(&request))
+    };
+    assert_eq!(execute(&mut quorum, "create a")?, Some(Outcome::Applied("created".into())));
+    fail_at(&quorum, 1, &["write back the log"]);
+    assert_eq!(execute(&mut quorum, "create b")?, None);
+    quorum.start(1)?;
+    assert_eq!(execute(&mut quorum, "create c")?, Some(Outcome::Applied("created".into())));
+    quorum.crash(1)?;
+    quorum.start(1)?;
+    assert_eq!(execute(&mut quorum, "list")?, Some(Outcome::Applied("a\nc".into())));
+    Ok(())
+}
+
+/// The lower offset can be read, so the next start completes the truncation. The disk must have
+/// that offset before, or a power failure leaves a log that looks damaged.
+#[test]
+fn a_node_starts_after_a_failed_sync_before_a_truncation_and_a_power_failure() -> Result<()> {
+    let mut quorum = Quorum::new(3, &[1, 2, 3], SETTINGS, 0)?;
+    quorum.advance(10_000)?;
+    let first = quorum.leader().ok_or("there is no leader")?;
+    quorum.node(first)?.is_cut_off = true;
+    quorum.request(first, |id| Input::Command(id, "create lost".into()));
+    quorum.advance(10_000)?;
+    fail_at(&quorum, first, &["write back the synced end offset", "sync"]);
+    quorum.node(first)?.is_cut_off = false;
+    quorum.advance(10_000)?;
+    for _ in 0..2 {
+        assert!(quorum.nodes[&first].host.is_none());
+        quorum.start(first)?;
+    }
+    assert!(quorum.nodes[&first].host.is_some());
+    Ok(())
 }
 
 /// The leader could make a snapshot each second, and a download takes about eight.

@@ -248,6 +248,9 @@ impl Replica {
     }
 
     /// The epoch's leader, if it is known.
+    ///
+    /// This is no health check: that leader may be long gone. A follower that reaches no majority
+    /// stays in its epoch, and keeps this id. Only a successful fetch shows it that the leader runs.
     pub const fn leader_id(&self) -> Option<i32> {
         self.quorum.state().leader_id()
     }
@@ -257,27 +260,6 @@ impl Replica {
     ///
     /// An observer starts no election, unless it is a removed voter that does not know its removal
     /// to be committed. If it is elected then, it commits the removal and resigns.
-    ///
-    /// With Apache Kafka's controllers in the quorum, replicas make no more progress in three cases,
-    /// although a majority is running. No committed record is lost, and an operator can recover the
-    /// quorum:
-    ///
-    /// - **No replica leads, and a removed Apache Kafka controller has the longest log.** The leader
-    ///   failed before enough of the other voters had replicated the removal. They need the removed
-    ///   controller's vote, which it does not grant to a shorter log, and it starts no election.
-    ///   Start the failed leader again, if it is another node. Otherwise stop one of the remaining
-    ///   voters, replace its log and snapshots by the removed controller's, keep its quorum-state
-    ///   file, and start it.
-    /// - **An Apache Kafka controller rejects pre-votes, because it still follows a leader that has
-    ///   failed permanently.** That leader had added the controller to the voters, but the
-    ///   controller has not fetched the change. No replica can be elected without the controller's
-    ///   pre-vote. Restart the controller. An observer built on this crate grants pre-votes once
-    ///   its fetch timeout has expired.
-    /// - **The leader is an Apache Kafka controller, and rejects some replicas' fetches** with
-    ///   `UNKNOWN_LEADER_EPOCH`. A voter that was removed while it was unreachable has started an
-    ///   election. That voter and the replicas that received its `Vote` requests are in a later
-    ///   epoch, which the leader never sees. Stop all these replicas, and then start them with
-    ///   empty disks. A leader built on this crate moves on to the later epoch by itself.
     pub fn is_observer(&self) -> bool {
         self.quorum.is_observer(self.latest_voters())
     }

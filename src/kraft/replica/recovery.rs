@@ -112,8 +112,8 @@ impl Recovery {
         Ok(())
     }
 
-    /// Adds the next batch of the log. Leave out the unflushed batches from the first one on that a
-    /// crash has torn or lost.
+    /// Adds the next batch of the log. Leave out the batches that were not flushed, and delete them
+    /// before the start: [`finish`](Self::finish) says why.
     /// [`decode_log_batches`](crate::kraft::log::decode_log_batches) makes batches from stored bytes.
     /// O(snapshots), plus O(voters) for a control batch.
     ///
@@ -160,8 +160,10 @@ impl Recovery {
     /// has to delete before that call. `election` is the state of the last
     /// [`Persist`](crate::kraft::ReplicaEffect::Persist), and is `None` only on a new node.
     ///
-    /// The replica takes all batches for durable. After a crash of the process alone, some may only
-    /// be in the page cache, so sync the log before the start.
+    /// The replica takes all added batches for durable, and a sync at the start does not make them
+    /// so. After a sync has failed, Linux can still return its bytes, and no later sync writes them.
+    /// So store the end offset of each sync that has succeeded, before you report it with
+    /// [`flushed`](crate::kraft::Replica::flushed), and add only the batches that begin below it.
     pub fn finish(self, election: Option<ElectionState>) -> (Storage, Discard) {
         let latest = self.latest_snapshot();
         let Self { snapshots, control, first_offset, log, .. } = self;

@@ -1,4 +1,4 @@
-"""Processes of the example `kraft_server`: the commands of its guide, then kills and changes of the voters."""
+"""Processes of the example `kraft_server`: the commands of its guide, then load, kills and changes of the voters."""
 
 import os
 import shutil
@@ -7,15 +7,18 @@ import socket
 import struct
 import subprocess
 import threading
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from itertools import count
+from itertools import count, cycle
 from pathlib import Path
 
 from cluster import wait
 from identity import Identity, identities, new_uuid
-from process import Died, Process
+from ports import connections, exchange, responds
+from process import WITH_FULL_LOG, Died, Process
 from programs import ROOT
 from report import Report
 from tool import QuorumTool
@@ -24,6 +27,10 @@ COMMAND_SECONDS = 90
 SETTINGS = ["records_per_snapshot=20", "snapshot_retention_ms=1000", "append_linger_ms=0"]
 UNKNOWN = "may or may not be applied"
 LEADER_NOT_AVAILABLE = 5
+MAX_CONNECTIONS, MAX_SPARE_CONNECTIONS = 500, 100
+CLIENTS = 250
+# The frames of `client.rs`.
+COMMAND, CREATED, REJECTED, UNKNOWN_OUTCOME = b"\xff\xff", b"\0created", b"\1", b"\2"
 
 
 class Servers:
@@ -57,9 +64,22 @@ class Servers:
         self.nodes[id] = replace(self.nodes[id], directory=voter.rpartition(":")[2])
         return voter
 
-    def start(self, id: int) -> None:
-        command = [self.program, "run", self.data(id), self.addresses, *SETTINGS]
-        self.processes[id] = Process(f"node {id}", command, self.data(id).with_suffix(".log"), is_server=True)
+    def log(self, id: int) -> Path:
+        return self.data(id).with_suffix(".log")
+
+    def start(self, id: int, *prefix: str) -> None:
+        command = [*prefix, self.program, "run", self.data(id), self.addresses, *SETTINGS]
+        self.processes[id] = Process(f"node {id}", command, self.log(id), is_server=True)
+
+    def logs_anew(self, id: int, text: str) -> Callable[[], bool]:
+        """The condition that the node logs this text from now on."""
+        before = self.log(id).read_text().count(text)
+        return lambda: self.log(id).read_text().count(text) > before
+
+    def describe(self) -> tuple[int, list[str]]:
+        """The leader and the voters."""
+        leader, *voters = self.run("describe", self.addresses).splitlines()
+        return int(leader.removeprefix("leader ")), voters
 
     def change(self, command: str, node: Identity, repeated: str) -> None:
         """A change that has timed out can take effect, and its retry then gets the error `repeated`."""
@@ -76,6 +96,22 @@ class Servers:
             self.unknown.add(name)
         else:
             raise Died(f"a write has ended with: {ended.stdout.strip()} {ended.stderr.strip()}")
+
+    def write_until(self, done: threading.Event, acknowledge: Callable[[], None]) -> None:
+        """A client that keeps its connection to the leader, and has one command in flight."""
+        for node in cycle(self.nodes.values()):
+            with suppress(ConnectionError), socket.create_connection(("127.0.0.1", node.port), COMMAND_SECONDS) as to:
+                while not done.is_set():
+                    name = str(next(self._names))
+                    response = exchange(to, COMMAND + f"create {name}".encode())
+                    if response in (REJECTED, UNKNOWN_OUTCOME):
+                        break
+                    if response != CREATED:
+                        raise Died(f"a write has ended with: {response!r}")
+                    self.acknowledged.add(name)
+                    acknowledge()
+            if done.wait(0.2):
+                return
 
     def await_writes(self, more: int) -> None:
         target = len(self.acknowledged) + more
@@ -120,10 +156,11 @@ def server(report: Report, program: Path, directory: Path) -> None:
         servers.run("bootstrap", servers.data(id), voters)
     servers.start(1)
     send_frames(report, servers.nodes[1])
-    log = servers.data(1).with_suffix(".log")
-    wait("the node warns that it is alone", lambda: "this node knows no leader" in log.read_text())
-    servers.start(2)
+    wait("the node warns that it is alone", lambda: "this node knows no leader" in servers.log(1).read_text())
+    elect_with_too_many_clients(report, servers)
     servers.start(3)
+    kill_leader_of_many_clients(report, servers)
+    lose_majority(report, servers)
     with servers.writing(report):
         servers.await_writes(10)
         kill_nodes(report, servers)
@@ -180,16 +217,79 @@ def send_frames(report: Report, node: Identity) -> None:
         report.check(f"a node closes the connection of a frame that is {what}", respond(frame) == b"")
 
 
+def elect_with_too_many_clients(report: Report, servers: Servers) -> None:
+    """Node 1 is alone. Whether node 2 gets its vote or fetches from it, that takes a new connection to node 1."""
+    with connections(servers.nodes[1].port) as connect:
+        opened = (connect() for _ in range(MAX_CONNECTIONS + 1))
+        clients = [it for it in opened if exchange(it, COMMAND + b"list") == REJECTED and responds(it)]
+        # The node is one of its own bootstrap servers, so it can have a connection to itself.
+        is_limited = len(clients) in (MAX_CONNECTIONS - 1, MAX_CONNECTIONS)
+        report.check("a command closes the connection of a client that is one too many", is_limited, len(clients))
+        # These send nothing, and take all spare connections.
+        for _ in range(2 * MAX_SPARE_CONNECTIONS):
+            connect()
+        servers.start(2)
+        _, voters = servers.describe()
+        formatted = [servers.nodes[id].initial for id in (1, 2, 3)]
+        report.check("a leader is elected, and `describe` prints the voters as `format`", voters == formatted, voters)
+        report.check("the earlier clients keep their connections", all(map(responds, clients)))
+
+
+def kill_leader_of_many_clients(report: Report, servers: Servers) -> None:
+    done, writes = threading.Event(), Counter[int]()
+
+    def write(client: int) -> None:
+        servers.write_until(done, lambda: writes.update([client]))
+
+    def await_writes() -> None:
+        before = writes.copy()
+        wait("each client has 5 more writes", lambda: all(writes[it] >= before[it] + 5 for it in range(CLIENTS)))
+
+    with ThreadPoolExecutor(CLIENTS) as pool:
+        ends = pool.map(write, range(CLIENTS))
+        try:
+            await_writes()
+            leader, _ = servers.describe()
+            servers.processes[leader].kill()
+            await_writes()
+        finally:
+            done.set()
+            # This raises the exception of a client.
+            list(ends)
+    servers.check_topics(report, f"after a kill of the leader of {CLIENTS} clients")
+    servers.start(leader)
+
+
+def lose_majority(report: Report, servers: Servers) -> None:
+    """One follower is killed, and the leader's disk hangs: a write to a named pipe waits for a reader."""
+    leader, _ = servers.describe()
+    killed, last = {1, 2, 3} - {leader}
+    file, saved, pipe = (servers.data(leader) / name for name in ("synced-end-offset", "saved", "pipe"))
+    is_stuck, is_alone = servers.logs_anew(leader, "this node is stuck"), servers.logs_anew(last, "knows no leader")
+    servers.processes[killed].kill()
+    saved.hardlink_to(file)
+    os.mkfifo(pipe)
+    pipe.rename(file)
+    with connections(servers.nodes[leader].port) as connect, suppress(TimeoutError):
+        connection = connect()
+        connection.settimeout(1)
+        exchange(connection, COMMAND + b"list")
+    wait("the node whose disk hangs warns", is_stuck)
+    wait("the follower that has lost the majority warns", is_alone)
+    servers.processes[leader].kill()
+    saved.rename(file)
+
+    servers.start(killed, *WITH_FULL_LOG)
+    servers.check_topics(report, "with a majority that needs a node whose log cannot be written")
+    servers.start(leader)
+
+
 def kill_nodes(report: Report, servers: Servers) -> None:
     status = servers.tool.status()
     voters = {id: servers.nodes[id].directory for id in (1, 2, 3)}
     is_described = (status.cluster, status.voters) == (servers.cluster, voters) and status.high_watermark >= 10
     report.check("kafka-metadata-quorum describes the quorum", is_described, status)
 
-    servers.processes[status.leader].kill()
-    servers.await_writes(10)
-    servers.check_topics(report, "after a kill of the leader")
-    servers.start(status.leader)
     for id in (1, 2, 3):
         servers.processes[id].kill()
     for id in (1, 2, 3):
