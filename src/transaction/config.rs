@@ -65,6 +65,9 @@ impl TransactionConfig {
 
     /// Sets how long an unused transactional id is kept, in milliseconds. Kafka's
     /// `transactional.id.expiration.ms`, by default 604800000, which is seven days.
+    ///
+    /// Flink cannot restore a checkpoint or a savepoint whose transactional ids have expired. So do not
+    /// shorten this to make room while such a job is stopped.
     #[must_use]
     pub const fn with_expiration_ms(mut self, expiration_ms: i64) -> Self {
         self.expiration_ms = expiration_ms;
@@ -73,6 +76,8 @@ impl TransactionConfig {
 
     /// Sets the interval between checks for expired transactional ids, in milliseconds, at least 1.
     /// Kafka's `transaction.remove.expired.transaction.cleanup.interval.ms`, by default 3600000.
+    ///
+    /// The first check comes one interval after a load, so no id expires while loads are closer together.
     #[must_use]
     pub const fn with_expiry_interval_ms(mut self, interval_ms: i64) -> Self {
         self.expiry_interval_ms = if interval_ms < 1 { 1 } else { interval_ms };
@@ -108,10 +113,16 @@ impl TransactionConfig {
     }
 
     /// Sets the maximum number of transactional ids, by default 1,000,000. Clients choose their
-    /// transactional ids, and each takes memory until it expires.
+    /// transactional ids, and each takes memory until it expires. Pass `usize::MAX` to let
+    /// [the bytes](Self::with_bytes_max) be the only limit.
+    ///
+    /// By default, a sink of Flink takes a new id for each subtask and checkpoint. With a checkpoint every
+    /// ten seconds, 17 subtasks reach the default before their first ids expire. The job then restarts
+    /// until there is room.
     ///
     /// Deviation: a new transactional id beyond the limit is rejected with `POLICY_VIOLATION`.
-    /// Kafka has no limit.
+    /// Kafka has no limit. From three quarters of the limit on, new ids cause a `WARN` event, at most once
+    /// in ten seconds.
     #[must_use]
     pub const fn with_ids_max(mut self, ids: usize) -> Self {
         self.ids_max = ids;
@@ -124,6 +135,10 @@ impl TransactionConfig {
     /// rejected at three quarters of the limit, so that idle transactional ids cannot use up the
     /// memory that transactions need. If the transactional ids loaded from the log already exceed
     /// three quarters, partitions may still use a third as much memory as the transactional ids do.
+    ///
+    /// An id counts as about 160 bytes plus its length, and all ids of one
+    /// [expiration](Self::with_expiration_ms) must fit. From three quarters of their room on, which is 9/16
+    /// of the limit, new ids cause the same warning as for [their number](Self::with_ids_max).
     #[must_use]
     pub const fn with_bytes_max(mut self, bytes: usize) -> Self {
         self.bytes_max = bytes;
@@ -145,6 +160,11 @@ impl TransactionConfig {
     pub const fn with_hash_seed(mut self, seed: u64) -> Self {
         self.hash_seed = seed;
         self
+    }
+
+    /// The bytes beyond which new transactional ids are rejected.
+    pub(super) const fn new_id_bytes_max(&self) -> usize {
+        self.bytes_max / 4 * 3
     }
 
     /// Checks that a coordinator with this config can serve clients. Call it at startup.

@@ -91,6 +91,7 @@ pub struct TransactionCoordinator {
     pub(super) record_buffers: (Vec<u8>, Vec<u8>),
     pub(super) list_pool: PartitionListPool,
     limit_warning: WarningInterval,
+    room_warning: WarningInterval,
 }
 
 impl TransactionCoordinator {
@@ -119,6 +120,7 @@ impl TransactionCoordinator {
             record_buffers: (Vec::new(), Vec::new()),
             list_pool: PartitionListPool::default(),
             limit_warning: WarningInterval::default(),
+            room_warning: WarningInterval::default(),
         }
     }
 
@@ -258,10 +260,30 @@ impl TransactionCoordinator {
         if ids >= self.config.ids_max {
             return Err(TransactionError::TooManyIds { ids });
         }
-        self.check_bytes(id_bytes(init.transactional_id), self.config.bytes_max / 4 * 3)?;
+        self.check_bytes(id_bytes(init.transactional_id), self.config.new_id_bytes_max())?;
         self.check_pending_writes()?;
         let entry = TransactionEntry::new(env.take_producer_id()?, init.timeout(), env.time);
-        Ok(self.insert_metadata(init.transactional_id, entry))
+        let id_index = self.insert_metadata(init.transactional_id, entry);
+        self.warn_if_nearly_full(init.transactional_id, env.now);
+        Ok(id_index)
+    }
+
+    /// No id is evicted to make room: Flink commits the transactions of a savepoint again when it
+    /// restores that, and fails for good if their ids are gone. So the operator has to act in time.
+    fn warn_if_nearly_full(&mut self, transactional_id: &str, now: Monotonic) {
+        let (ids, bytes) = (self.metadata_cache.len(), self.usage.bytes);
+        let is_nearly = |used: usize, max: usize| used >= max - max / 4;
+        if (is_nearly(ids, self.config.ids_max) || is_nearly(bytes, self.config.new_id_bytes_max()))
+            && self.room_warning.is_due(now)
+        {
+            warn!(
+                transactional_id,
+                ids,
+                bytes,
+                "three quarters of the room for new transactional ids are used. Raise the limit before \
+                 they are refused"
+            );
+        }
     }
 
     /// Inserts a new transactional id, and returns its index in `metadata_cache`.

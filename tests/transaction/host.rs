@@ -198,6 +198,37 @@ impl Host {
     }
 }
 
+/// What the test of aging needs.
+#[cfg(feature = "std")]
+impl Host {
+    pub(crate) fn timestamp(&self) -> Timestamp {
+        self.clock.timestamp()
+    }
+
+    pub(crate) fn set_wall_clock_back(&mut self, ms: i64) {
+        self.clock.set_timestamp(self.timestamp().saturating_add(-ms));
+    }
+
+    /// The last value of each key, without the keys that are deleted.
+    pub(crate) fn compacted_log(&self) -> std::collections::BTreeMap<&[u8], &[u8]> {
+        let mut values = std::collections::BTreeMap::new();
+        for (key, value) in &self.log {
+            match value {
+                Some(value) => values.insert(key.as_slice(), value.as_slice()),
+                None => values.remove(key.as_slice()),
+            };
+        }
+        values
+    }
+
+    pub(crate) fn compact_and_reload(&mut self) {
+        let records = self.compacted_log().into_iter();
+        self.log = records.map(|(key, value)| (key.to_vec(), Some(value.to_vec()))).collect();
+        self.high_watermark = self.log.len() as i64;
+        self.reload();
+    }
+}
+
 impl Default for Host {
     fn default() -> Self {
         Self::new(TransactionConfig::default())

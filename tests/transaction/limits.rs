@@ -224,6 +224,35 @@ fn refusals_at_a_limit_are_logged_at_most_once_in_ten_seconds() {
     assert_eq!(warnings, [1, 0, 1]);
 }
 
+#[cfg(feature = "std")]
+#[test]
+fn new_transactional_ids_cause_warnings_from_three_quarters_of_their_room_on() {
+    let mut probe = Host::default();
+    probe.init_new_producer("00");
+    let id_bytes = probe.coordinator.stats().bytes;
+    // Both have room for 36 ids.
+    let config = TransactionConfig::default;
+    for config in [config().with_ids_max(36), config().with_bytes_max(48 * id_bytes)] {
+        let mut host = Host::new(config);
+        let warns = |host: &mut Host, id: usize| {
+            let events = crate::events::events(|| _ = host.init_new_producer(&format!("{id:02}")));
+            events.iter().any(|event| event.starts_with("WARN three quarters"))
+        };
+        assert_eq!((1..=36).find(|&id| warns(&mut host, id)), Some(27));
+        host.advance(9_999);
+        assert!(!warns(&mut host, 28));
+        host.advance(1);
+        assert!(!warns(&mut host, 1), "a known id takes no room");
+        assert!(warns(&mut host, 29));
+        host.reload();
+        assert_eq!((30..=36).filter(|&id| warns(&mut host, id)).collect::<Vec<_>>(), [30]);
+        let events = crate::events::events(|| {
+            assert_eq!(host.init_producer_id("37", None), POLICY_VIOLATION);
+        });
+        assert!(events[0].starts_with("WARN request refused at a limit"), "{events:?}");
+    }
+}
+
 #[test]
 fn a_marker_whose_failure_is_reported_twice_is_retried_once() {
     let mut host = Host::default();

@@ -3,6 +3,7 @@
 //! - [`invariants`]: the checks after each step of a coordinator, one test per invariant.
 //! - [`fencing`], [`replication`], [`stale_results`], [`limits`]: single scenarios, on the test
 //!   broker in [`host`].
+//! - `aging`: months of clients that come and go, on the same broker.
 //! - `serde_format`: the `serde` format of entries.
 //! - [`exactly_once`]: producers, coordinator and partitions together, with failures everywhere.
 
@@ -25,6 +26,8 @@
     reason = "tests have the standard library"
 )]
 
+#[cfg(feature = "std")]
+mod aging;
 #[cfg(feature = "std")]
 #[path = "../support/events.rs"]
 mod events;
