@@ -40,7 +40,9 @@ pub(super) fn topology(args: &Args) -> TopologyConfig {
 }
 
 pub(super) fn transactions(args: &Args) -> Result<TransactionConfig, TransactionConfigError> {
-    let config = args.static_config().transactions(TransactionConfig::default());
+    // `--memory-bytes` sets the only limit on transactional ids.
+    let config = TransactionConfig::default().with_ids_max(usize::MAX);
+    let config = args.static_config().transactions(config);
     config.validate().map(|()| config)
 }
 
@@ -68,7 +70,8 @@ mod tests {
 
     /// Some clients take a new id for each transaction, and an id is kept for a week.
     #[test]
-    fn the_broker_does_not_lower_the_limit_on_transactional_ids() {
-        assert_eq!(transactions(&Args::default()), Ok(TransactionConfig::default()));
+    fn only_memory_limits_the_transactional_ids() {
+        let expected = TransactionConfig::default().with_ids_max(usize::MAX);
+        assert_eq!(transactions(&Args::default()), Ok(expected));
     }
 }

@@ -3,6 +3,7 @@
 use super::configs::bytes_per_coordinator;
 use super::markers::MarkerRouter;
 use super::runtime::{Coordinator, CoordinatorContext};
+use crate::console::RateLimitedWarning;
 use crate::producer_ids::ProducerIds;
 use crate::random::SystemRandom;
 use kafka_coordination::broker::TransactionShard;
@@ -13,6 +14,8 @@ use kafka_coordination::transaction::{
 };
 use kafka_coordination::{Clock, SystemClock, TransactionVersion};
 use std::sync::Arc;
+
+static NEARLY_FULL_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The config and the components that the transaction coordinators of this broker share.
 #[derive(Debug)]
@@ -28,6 +31,8 @@ pub(super) struct Shared {
 #[derive(Debug)]
 pub(super) struct TransactionShardState {
     shard: TransactionShard,
+    /// The memory limit of this coordinator.
+    bytes_max: usize,
     /// The cluster's finalized level of `transaction.version`.
     pub(super) version: TransactionVersion,
     /// A prefetched producer id for the next call that needs one.
@@ -45,6 +50,17 @@ impl TransactionShardState {
         let entry = self.shard.as_ref().describe(transactional_id);
         entry.is_ok_and(|entry| entry.values.state == TransactionState::Ongoing)
     }
+
+    /// The coordinator warns from the same point on, but cannot name the option.
+    fn warn_if_nearly_full(&self) {
+        let (bytes, room) = (self.stats().bytes, self.bytes_max / 4 * 3);
+        if bytes >= room - room / 4 {
+            NEARLY_FULL_WARNING.warn(format_args!(
+                "the transactional ids of a coordinator take {bytes} bytes, and new ones are refused \
+                 at {room} (raise --memory-bytes)"
+            ));
+        }
+    }
 }
 
 impl Coordinator for TransactionShardState {
@@ -60,9 +76,10 @@ impl Coordinator for TransactionShardState {
         epoch: i32,
     ) -> Self {
         let config = shared.config.clone().with_hash_seed(SystemRandom::new().next_u64());
-        let config = config.with_bytes_max(bytes_per_coordinator(shared.bytes_max, partitions));
+        let bytes_max = bytes_per_coordinator(shared.bytes_max, partitions);
         Self {
-            shard: TransactionShard::new(config, epoch),
+            shard: TransactionShard::new(config.with_bytes_max(bytes_max), epoch),
+            bytes_max,
             version: image.transaction_version(),
             producer_id: None,
             producer_ids: Arc::clone(&shared.producer_ids),
@@ -80,7 +97,10 @@ impl Coordinator for TransactionShardState {
     ) -> T {
         let Self { shard, version, producer_id, clock, .. } = self;
         let (now, time, transaction_version) = (clock.monotonic(), clock.timestamp(), *version);
-        call(shard, &mut TransactionEnv { now, time, transaction_version, producer_id })
+        let result =
+            call(shard, &mut TransactionEnv { now, time, transaction_version, producer_id });
+        self.warn_if_nearly_full();
+        result
     }
 
     fn before_call(&mut self) {
