@@ -20,7 +20,10 @@ use tokio::sync::Notify;
 /// count, the producer that has been idle longest is evicted.
 const MAX_PRODUCERS: u32 = 100_000;
 const PRODUCER_BYTES: usize = 256;
-/// The number of producers that a partition keeps even when the producer memory is used up.
+/// The number of producers that a partition may reach beyond the producer memory, since the idle
+/// producers that fill it may be those of other partitions.
+const SMALL_PARTITION_PRODUCERS: usize = 1_000;
+/// The number of producers that a partition keeps even when the memory for that is used up too.
 const MIN_PRODUCERS: usize = 8;
 /// The size of a transaction marker.
 const MARKER_BYTES: usize = 78;
@@ -197,6 +200,7 @@ impl Log {
     ///
     /// If all have a transaction open, none can be evicted, and these transactions may end only
     /// together with that of the new producer. So there is as much memory again for that case.
+    /// Small partitions may take only the first half of it, so that they keep no transaction out.
     pub(super) fn update_producer_limit(&mut self) {
         let (local, producers) = (&mut self.local, self.state.producers());
         let (memory, count) = (&local.resources.producer_memory, producers.producer_count());
@@ -204,7 +208,9 @@ impl Log {
         let may_grow = is_full
             && memory.used() / 2 < memory.max()
             && producers.stats().ongoing_transactions == count;
-        let max_when_full = u32::try_from((count + usize::from(may_grow)).max(MIN_PRODUCERS));
+        let has_room_for_small = memory.used().saturating_sub(memory.max()) < memory.max() / 2;
+        let min = if has_room_for_small { SMALL_PARTITION_PRODUCERS } else { MIN_PRODUCERS };
+        let max_when_full = u32::try_from((count + usize::from(may_grow)).max(min));
         let max = max_when_full
             .ok()
             .filter(|_| is_full)

@@ -8,6 +8,7 @@ use crate::memory::budget::Allocation;
 use crate::self_test::client::{batch, produce};
 use crate::self_test::error_codes::MEMBER_ID_REQUIRED;
 use crate::self_test::member::Member;
+use crate::self_test::producers::{new_producer, nth_batch};
 use crate::self_test::transactional::TransactionalProducer;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
@@ -67,7 +68,8 @@ async fn idle_producers_of_other_partitions_keep_no_transaction_out() {
     let topic = client.create("topic", 1).await.unwrap();
     let budget = &test_broker.broker.logs.user_topic_resources.producer_memory;
     let mut of_others = Allocation::of(budget);
-    of_others.set(budget.max());
+    // That includes all that small partitions may take.
+    of_others.set(budget.max() / 2 * 3);
     let write = async |id| {
         let producer = TransactionalProducer::init(test_broker.address, id, 60_000).await;
         producer.unwrap().write(&topic, 0).await.unwrap().0
@@ -77,6 +79,36 @@ async fn idle_producers_of_other_partitions_keep_no_transaction_out() {
     }
     of_others.set(2 * budget.max());
     assert_eq!(write("beyond the reserve").await, ErrorCode::NotEnoughReplicas.code());
+}
+
+/// Lets each producer write a batch to a new partition, and the first one retry. The producers of other
+/// partitions take this share of their memory. Returns whether the retry is recognized.
+async fn is_retry_recognized(producers: usize, percent_of_others: usize) -> bool {
+    let (test_broker, mut client) = start_with(with_memory(16)).await;
+    let topic = client.create("topic", 1).await.unwrap();
+    let budget = &test_broker.broker.logs.user_topic_resources.producer_memory;
+    let mut of_others = Allocation::of(budget);
+    of_others.set(budget.max() * percent_of_others / 100);
+    let mut batches = Vec::new();
+    for _ in 0..producers {
+        let batch = nth_batch(new_producer(&mut client).await.unwrap(), 0, 0).unwrap();
+        assert_eq!(client.produce(&topic, 0, batch.clone()).await.unwrap().0, 0);
+        batches.push(batch);
+    }
+    client.produce(&topic, 0, batches.swap_remove(0)).await.unwrap() == (0, 0)
+}
+
+#[tokio::test]
+async fn idle_producers_of_other_partitions_leave_a_partition_a_thousand() {
+    assert!(is_retry_recognized(1_000, 100).await);
+    assert!(!is_retry_recognized(1_001, 100).await);
+}
+
+#[tokio::test]
+async fn small_partitions_take_at_most_half_as_much_memory_again() {
+    assert!(is_retry_recognized(9, 149).await);
+    assert!(is_retry_recognized(8, 150).await);
+    assert!(!is_retry_recognized(9, 150).await);
 }
 
 #[test]
