@@ -43,6 +43,7 @@ use kafka_coordination::wire::standalone::BrokerConfig;
 use memory::RequestBytes;
 use std::convert::Infallible;
 use std::error::Error;
+use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -98,6 +99,26 @@ struct Args {
     #[arg(long, value_name = "MIB", default_value_t = resources::default_memory_mib())]
     #[arg(value_parser = clap::value_parser!(u64).range(resources::MIN_MEMORY_MIB..=1 << 20))]
     memory_mib: u64,
+    /// Memory for transactional ids and their partitions, on top of --memory-mib. New ids are refused at
+    /// three quarters of it
+    #[arg(long, value_name = "MIB", default_value_t = 256)]
+    // A checkpoint has all ids, and holds at most 2 GiB.
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=2048))]
+    transaction_memory_mib: u16,
+    /// Forget a transactional id that is not used for this long (transactional.id.expiration.ms)
+    #[arg(long, value_name = "MS", default_value_t = 604_800_000)]
+    #[arg(value_parser = clap::value_parser!(i64).range(1..))]
+    transactional_id_expiration_ms: i64,
+    /// The longest transaction.timeout.ms that a producer may have (transaction.max.timeout.ms)
+    #[arg(long, value_name = "MS", default_value_t = 900_000)]
+    #[arg(value_parser = clap::value_parser!(i32).range(1..))]
+    transaction_max_timeout_ms: i32,
+}
+
+impl Args {
+    fn transaction_bytes_max(&self) -> usize {
+        usize::from(self.transaction_memory_mib) << 20
+    }
 }
 
 fn host_and_port(address: &str) -> Result<(String, u16), &'static str> {
@@ -132,6 +153,12 @@ fn config(args: &Args, address: SocketAddr, connections_max: usize) -> Config {
     // The lease sees only the claims of this program, and another host of the crate stores none.
     broker.fence_check_interval_ms = Some(30_000);
     broker.groups = broker.groups.with_initial_rebalance_delay_ms(0);
+    broker.transactions = broker
+        .transactions
+        .with_ids_max(usize::MAX)
+        .with_bytes_max(args.transaction_bytes_max())
+        .with_expiration_ms(args.transactional_id_expiration_ms)
+        .with_timeout_max_ms(args.transaction_max_timeout_ms);
     broker.writes_in_flight_max = bucket::PUTS_IN_FLIGHT.into();
     // Only the puts of a bucket cost money.
     let default_interval_ms = if args.store.contains("://") { 50 } else { 0 };
@@ -191,6 +218,31 @@ async fn log_gauges(broker: &Broker) -> Infallible {
     }
 }
 
+/// The coordinator warns from the same point on, but cannot name the option.
+async fn warn_of_transactional_ids(broker: &Broker, bytes_max: usize) -> Infallible {
+    let room = bytes_max / 4 * 3;
+    loop {
+        let bytes = broker.stats().transactions.bytes;
+        let is_nearly_full = bytes >= room - room / 4;
+        if is_nearly_full {
+            warn!(
+                bytes,
+                refused_at = room,
+                "the room for new transactional ids runs out (raise --transaction-memory-mib)"
+            );
+        }
+        tokio::time::sleep(Duration::from_secs(if is_nearly_full { 60 } else { 1 })).await;
+    }
+}
+
+/// The calls of a directory have no timeout, and the crate's broker does not see all those of a start.
+async fn warn_of_slow_start() -> Infallible {
+    loop {
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        warn!("the start still waits for the store, so no client is served");
+    }
+}
+
 async fn run(args: Args) -> Result<Infallible, Box<dyn Error>> {
     if args.listen.ip().is_unspecified() && args.advertised.is_none() {
         return Err(format!("clients cannot connect to {}: add --advertised", args.listen).into());
@@ -203,14 +255,17 @@ async fn run(args: Args) -> Result<Infallible, Box<dyn Error>> {
     let (connections_max, reads_max) = resources::share_descriptors(args.memory_mib)?;
     let config = config(&args, address, connections_max);
     config.broker.validate()?;
+    let warnings = tokio::spawn(warn_of_slow_start());
     let store = Store::open(&args.store)?.with_reads_max(reads_max);
     let broker = Arc::new(Broker::take_over(store, config).await?);
+    warnings.abort();
     info!(leader_epoch = broker.stats().leader_epoch, "took over the store");
-    println!("listening on {address}");
+    let _ = writeln!(io::stdout(), "listening on {address}");
     tokio::select! {
         error = broker.run() => Err(error.into()),
         never = accept(listener, &broker, connections_max) => Ok(never),
         never = log_gauges(&broker) => Ok(never),
+        never = warn_of_transactional_ids(&broker, args.transaction_bytes_max()) => Ok(never),
     }
 }
 
@@ -219,7 +274,9 @@ pub fn main() -> ExitCode {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     resources::limit_malloc_arenas();
     let args = Args::parse();
-    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    // By default the subscriber reports a failed write with `eprintln!`, which panics at a closed pipe or
+    // a full disk.
+    tracing_subscriber::fmt().with_writer(io::stderr).log_internal_errors(false).init();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime =
         runtime.enable_all().max_blocking_threads(resources::MAX_BLOCKING_THREADS).build();
@@ -229,7 +286,8 @@ pub fn main() -> ExitCode {
         runtime.shutdown_background();
         result
     });
-    eprintln!("error: {error}");
+    // A panic would replace the exit status, which tells a supervisor whether to restart the broker.
+    let _ = writeln!(io::stderr(), "error: {error}");
     match error.downcast_ref() {
         Some(store::Error::Fenced) => FENCED.into(),
         _ => ExitCode::FAILURE,

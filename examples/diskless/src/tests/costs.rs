@@ -58,6 +58,24 @@ fn the_requests_that_a_connection_has_in_flight_share_a_put() {
 }
 
 #[test]
+fn the_writes_of_250_clients_that_wait_for_a_put_share_the_next() {
+    run(0, async |world| {
+        world.store.behaviour().latency = LATENCY;
+        world.config.borrow_mut().checkpoint_writes = 200;
+        world.start().await;
+        Client::new(&world).create_topic(1).await;
+        sleep(Duration::from_secs(1)).await;
+        let (before, world) = (world.store.behaviour().puts, &world);
+        join_all((0..250).map(|_| async move {
+            world.pause(30).await;
+            Client::new(world).produce([0], "record").await;
+        }))
+        .await;
+        assert_eq!(world.store.behaviour().puts - before, 2);
+    });
+}
+
+#[test]
 fn a_waiting_fetch_gets_each_batch_once() {
     run(0, async |world| {
         world.start().await;

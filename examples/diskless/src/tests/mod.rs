@@ -14,6 +14,7 @@ mod growth;
 mod idempotent_producer;
 mod limits;
 mod objects;
+mod options;
 mod process;
 mod producer;
 mod released;
