@@ -6,6 +6,10 @@
 //! It has one lock and a thread for each connection, and keeps all records in memory. With a data
 //! directory, all that it has acknowledged survives `kill -9`, though not a power failure. Without
 //! `codecs` it rejects compressed batches. Add a `tracing` subscriber to your copy, for the broker's log.
+//!
+//! It takes 10,000 connections, or 32 fewer than `ulimit -n` leaves. A further one replaces an idle one, or
+//! is closed. It writes its file under the lock, so a slow disk delays all clients, and writes could not share
+//! a sync. For slow storage, execute its requests outside the lock, as `diskless` does.
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 
@@ -21,20 +25,29 @@ use std::io::{BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, mpsc};
+use std::thread::{self, Scope};
 use std::time::Duration;
 
 type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 
 const HOST: &str = "127.0.0.1";
 const MAX_REQUEST_BYTES: u32 = 100 << 20;
+/// For the store's files, and for the sockets of connections that are being closed.
+const SPARE_DESCRIPTORS: usize = 32;
 /// How the file `objects` begins. To 0.1.3 this is a name that is not UTF-8, so it refuses the file.
 const MAGIC: &[u8] = b"\0\0\0\x02\xff\xff\0\0\0\0";
+
+/// Unlike `eprintln!`, this does not panic at a closed pipe or a full disk.
+fn log(line: impl std::fmt::Display) {
+    let _ = writeln!(std::io::stderr(), "{line}");
+}
 
 /// Stops the process after a failure of the storage, or a panic. The restart finds out what is stored.
 fn or_exit<T>(result: Result<T, impl std::fmt::Display>) -> T {
     result.unwrap_or_else(|error| {
-        eprintln!("the broker has stopped: {error}");
+        log(format_args!("the broker has stopped: {error}"));
         std::process::exit(1)
     })
 }
@@ -110,7 +123,7 @@ impl Store {
             StorageRequest::Create { name, .. } if self.objects.contains_key(&name) => {
                 StorageResponse::AlreadyExists
             }
-            // To survive a power failure too, sync the file before this response.
+            // To survive a power failure too, sync the file before this response. All clients wait for it.
             StorageRequest::Create { name, buffers, .. } => {
                 self.put(name, buffers.concat().into()).map(|()| StorageResponse::Done)?
             }
@@ -190,7 +203,7 @@ fn read_file(path: &Path) -> Result<Vec<u8>> {
 /// Keeps the bytes of a write that a crash has torn, since a corrupt length in an older file looks the same.
 fn keep_torn(directory: &Path, file: &str, bytes: &[u8]) -> Result<()> {
     if !bytes.is_empty() {
-        eprintln!("{file}: {} bytes of a torn write are moved to `torn`", bytes.len());
+        log(format_args!("{file}: {} bytes of a torn write are moved to `torn`", bytes.len()));
         File::options().create(true).append(true).open(directory.join("torn"))?.write_all(bytes)?;
     }
     Ok(())
@@ -260,7 +273,21 @@ impl Host {
                 _ => {}
             }
         }
+        HAS_POLLED.store(true, Ordering::Relaxed);
         Ok(())
+    }
+}
+
+/// Whether a poll has ended since the watchdog's last check.
+static HAS_POLLED: AtomicBool = AtomicBool::new(false);
+
+/// The broker cannot warn of a disk that hangs while it is polled.
+fn run_watchdog() {
+    loop {
+        thread::sleep(Duration::from_secs(10));
+        if !HAS_POLLED.swap(false, Ordering::Relaxed) {
+            log("no client is served: the broker has waited for its storage for ten seconds");
+        }
     }
 }
 
@@ -283,55 +310,78 @@ impl Server {
         result
     }
 
+    /// Polls at the broker's deadline, and each second for the watchdog.
     fn run_timer(&self) {
         let mut host = or_exit(self.host.lock());
         loop {
             or_exit(host.poll());
             let now = host.clock.monotonic();
-            let wait_ms =
-                host.broker.next_deadline().map_or(1_000, |at| at.millis_since(now).max(1));
+            let wait_ms = host
+                .broker
+                .next_deadline()
+                .map_or(1_000, |at| at.millis_since(now).clamp(1, 1_000));
             let wait = Duration::from_millis(wait_ms.unsigned_abs());
             host = or_exit(self.timer.wait_timeout(host, wait)).0;
         }
     }
 
-    /// Serves one request after the other, until the connection ends.
-    fn serve(&self, socket: &Arc<TcpStream>) -> Result<()> {
+    /// Starts the thread of a new connection. One that the broker refuses is closed before the next is
+    /// accepted, so that a burst of them does not take the store's descriptors.
+    fn accept<'a>(&'a self, socket: Arc<TcpStream>, threads: &'a Scope<'a, '_>) -> Result<()> {
         socket.set_nodelay(true)?;
         let (sender, responses) = mpsc::channel();
-        let client = (Arc::clone(socket), sender);
+        let client = (Arc::clone(&socket), sender);
         let address = socket.peer_addr()?.ip();
         let connection = self.call(|host| {
             host.broker.connect(address).inspect(|id| drop(host.clients.insert(*id, client)))
         })?;
-        let mut reader = BufReader::new(&**socket);
-        let mut exchange = || -> Result<()> {
-            let mut length = [0; 4];
-            while reader.read_exact(&mut length).is_ok() {
-                let length = u32::from_be_bytes(length);
-                // Memory is taken only for the bytes that have come.
-                let mut frame = Vec::with_capacity(length.min(64 << 10) as usize);
-                let mut body = reader.by_ref().take(length.into());
-                if length > MAX_REQUEST_BYTES || body.read_to_end(&mut frame)? < length as usize {
-                    return Err(
-                        format!("a request of {length} bytes is too large or cut short").into()
-                    );
-                }
-                self.call(|host| host.broker.receive(connection, frame.into()))?;
-                reader
-                    .get_mut()
-                    .write_all(&responses.recv().or(Err("the broker has closed it"))?.concat())?;
-                self.call(|host| host.broker.sent(connection))?;
-            }
-            Ok(())
+        let disconnect = move || {
+            self.call(|host| {
+                host.clients.remove(&connection);
+                host.broker.disconnect(connection);
+            });
         };
-        let result = exchange();
-        self.call(|host| {
-            host.clients.remove(&connection);
-            host.broker.disconnect(connection);
-        });
-        result
+        let serve = move || {
+            if let Err(error) = self.serve(connection, &socket, &responses) {
+                log(format_args!("disconnected: {error}"));
+            }
+            disconnect();
+        };
+        thread::Builder::new().spawn_scoped(threads, serve).inspect_err(|_| disconnect())?;
+        Ok(())
     }
+
+    /// Serves one request after the other, until the connection ends.
+    fn serve(
+        &self,
+        connection: ConnectionId,
+        mut socket: &TcpStream,
+        responses: &mpsc::Receiver<Vec<Bytes>>,
+    ) -> Result<()> {
+        let mut reader = BufReader::new(socket);
+        let mut length = [0; 4];
+        while reader.read_exact(&mut length).is_ok() {
+            let length = u32::from_be_bytes(length);
+            // Memory is taken only for the bytes that have come.
+            let mut frame = Vec::with_capacity(length.min(64 << 10) as usize);
+            let mut body = reader.by_ref().take(length.into());
+            if length > MAX_REQUEST_BYTES || body.read_to_end(&mut frame)? < length as usize {
+                return Err(format!("a request of {length} bytes is too large or cut short").into());
+            }
+            self.call(|host| host.broker.receive(connection, frame.into()))?;
+            socket.write_all(&responses.recv().or(Err("the broker has closed it"))?.concat())?;
+            self.call(|host| host.broker.sent(connection))?;
+        }
+        Ok(())
+    }
+}
+
+/// How many of these connections the limit on open files allows. The standard library cannot read that
+/// limit, so this opens as many descriptors and closes them again.
+fn fit_connections(listener: &TcpListener, wanted: usize) -> usize {
+    let copies = (0..wanted + SPARE_DESCRIPTORS).map_while(|_| listener.try_clone().ok());
+    let open: Vec<_> = copies.collect();
+    open.len().saturating_sub(SPARE_DESCRIPTORS).max(1)
 }
 
 fn main() -> Result<()> {
@@ -344,6 +394,7 @@ fn main() -> Result<()> {
     let (&port, &advertised_port) = ports.first().zip(ports.last()).ok_or(USAGE)?;
     let listener = TcpListener::bind((HOST, port))?;
     let port = listener.local_addr()?.port();
+    thread::spawn(run_watchdog);
     directory.map(fs::create_dir_all).transpose()?;
     let lock = directory.map(|it| File::create(it.join("lock"))).transpose()?;
     lock.iter().try_for_each(File::try_lock).or(Err("another broker has the data directory"))?;
@@ -352,6 +403,7 @@ fn main() -> Result<()> {
         BrokerConfig::new(HOST, if advertised_port == 0 { port } else { advertised_port });
     config.default_partitions = 3;
     config.ignores_replication_factor = true;
+    config.connections_max = fit_connections(&listener, config.connections_max);
     // No initial rebalance delay, which suits development.
     config.groups = config.groups.with_initial_rebalance_delay_ms(0);
     let broker = Broker::new(config, KeyedCounter(RandomState::new(), 0))?;
@@ -360,17 +412,18 @@ fn main() -> Result<()> {
     let mut host = Host { broker, store, clock, clients: HashMap::new() };
     host.poll()?;
     let server = &Server { host: Mutex::new(host), timer: Condvar::new() };
-    println!("listening on {HOST}:{port}");
-    std::thread::scope(|threads| {
+    let _ = writeln!(std::io::stdout(), "listening on {HOST}:{port}");
+    thread::scope(|threads| {
         threads.spawn(|| server.run_timer());
         for socket in listener.incoming() {
             let Ok(socket) = socket.map(Arc::new) else {
                 // The process may be out of descriptors until a client leaves.
-                std::thread::sleep(Duration::from_millis(100));
+                thread::sleep(Duration::from_millis(100));
                 continue;
             };
-            threads
-                .spawn(move || server.serve(&socket).map_err(|it| eprintln!("disconnected: {it}")));
+            if let Err(error) = server.accept(socket, threads) {
+                log(format_args!("refused: {error}"));
+            }
         }
     });
     Ok(())
