@@ -312,6 +312,12 @@ LATE_LEASE = [r"^WARN .*the lease has ended: requests wait until the store respo
 
 # Producers wait while a write is not stored.
 OVERDUE_WRITE = r'a limit of the broker is reached limit="age of the oldest write"'
+# A client takes new transactional ids until one is refused.
+FULL_OF_TRANSACTIONAL_IDS = [
+    r"three quarters of the room for new transactional ids",
+    r"transactional ids .*\(raise --(memory-bytes|transaction-memory-mib)\)",
+    r"request refused at a limit .* has no room for more",
+]
 
 # The diskless broker repeats a put that fails, and exits when it is fenced.
 FAILED_PUTS = [*LOST_CONNECTIONS, *LATE_LEASE, r"^WARN .*a request to the storage keeps failing", OVERDUE_WRITE]
@@ -348,6 +354,10 @@ PROVOKED_BY_CLIENTS = {
     ],
     "refusals-diskless": [*FAILED_PUTS, r'a limit of the broker is reached limit="queued_bytes_max"'],
     "diskless-empty-markers": LATE_LEASE,
+    "limits-ids-broker": FULL_OF_TRANSACTIONAL_IDS,
+    "limits-ids-diskless": [*FULL_OF_TRANSACTIONAL_IDS, *LATE_LEASE],
+    "limits-timeout-diskless": LATE_LEASE,
+    "limits-surroundings-diskless": LATE_LEASE,
     "host-exactly-once-restart-kafka-clients": LOST_CONNECTIONS,
     "test-broker-faults": LOST_CONNECTIONS,
     # The wrong password.

@@ -20,6 +20,7 @@ import hosts
 import in_process
 import killed
 import large_batches
+import limits
 import operator_tools
 import own_tests
 import pattern
@@ -185,6 +186,20 @@ def in_memory(run_scenario, commands, record, program):
         run_scenario("test-broker-faults", in_process.faults, start=in_process.TestBroker)
         login = in_process.USER, in_process.PASSWORD
         run_scenario("test-broker-login", in_process.login, flags=login, start=in_process.TestBroker)
+    if is_example:
+        at_limits(run_scenario)
+
+
+def at_limits(run_scenario: Callable[..., None]) -> None:
+    """These need no client."""
+    start = {example: partial(standalone.Example, example) for example in standalone.EXAMPLES}
+    option = "--memory-bytes"
+    run_scenario("limits-ids-broker", limits.transactional_ids, option, flags=[f"{option}=1M"])
+    option, on_diskless = "--transaction-memory-mib", partial(run_scenario, start=start["diskless"])
+    on_diskless("limits-ids-diskless", limits.transactional_ids, option, flags=[f"{option}=1"])
+    on_diskless("limits-timeout-diskless", limits.transaction_timeout)
+    for example in standalone.EXAMPLES:
+        run_scenario(f"limits-surroundings-{example}", limits.surroundings, start=start[example])
 
 
 def on_standalone(run_scenario: Callable[..., None], kinds: Collection[Kind], example: str) -> None:

@@ -35,16 +35,18 @@ class Example:
 
     def __init__(self, example: str, log: Path, *flags: str) -> None:
         (port,), data = free_ports(1), directory(WORK, "standalone")
+        self.data = Path(data)
         self.name, self.address, self._log = example, f"127.0.0.1:{port}", log
         arguments = {
             "exactly-once": [f"--data-dir={data}", str(port)],
             "diskless": ["--store", data, "--listen", self.address],
         }
-        self._command = [str(program(example)), *arguments[example], *flags]
+        self.command = [str(program(example)), *arguments[example], *flags]
         self.start()
 
-    def start(self) -> None:
-        self._process = Process("the example", self._command, self._log, is_server=True)
+    def start(self, *flags: str) -> None:
+        """These flags apply to this run only."""
+        self._process = Process("the example", [*self.command, *flags], self._log, is_server=True)
         diskless.listen_port(self._process)
 
     def crash(self) -> None:

@@ -150,9 +150,37 @@ def has_coordinator(address: str, group: str) -> bool:
 
 
 def init_producer(address: str, transactional_id: str) -> None:
-    body = _string(transactional_id) + pack(">i", 60_000)
-    if error := unpack_from(">h", _call(address, INIT_PRODUCER_ID, 0, body), 4)[0]:
-        raise Failed(f"InitProducerId: error {error}")
+    with connect(address) as broker:
+        if error := try_init_producer(broker, transactional_id):
+            raise Failed(f"InitProducerId: error {error}")
+
+
+def try_init_producer(broker: socket.socket, transactional_id: str, timeout_ms: int = 60_000) -> int:
+    """Returns the error code."""
+    broker.sendall(_request(INIT_PRODUCER_ID, 0, _string(transactional_id) + pack(">i", timeout_ms)))
+    if not (response := frame(broker)):
+        raise Failed("InitProducerId: the connection is closed")
+    return unpack_from(">h", response, 12)[0]
+
+
+def find_transaction_coordinator(address: str) -> None:
+    """The first such request makes the example broker create the topic of the transactions."""
+    if error := unpack_from(">h", _call(address, FIND_COORDINATOR, 1, _string("any") + b"\1"), 4)[0]:
+        raise Failed(f"FindCoordinator: error {error}")
+
+
+def connect(address: str) -> socket.socket:
+    host, _, port = address.rpartition(":")
+    return socket.create_connection((host, int(port)), timeout=60)
+
+
+def is_served(broker: socket.socket) -> bool:
+    """Whether a request gets a response. Otherwise the broker has closed the connection."""
+    try:
+        broker.sendall(_request(API_VERSIONS, 0, b""))
+        return bool(frame(broker))
+    except ConnectionError:
+        return False
 
 
 def produce(address: str, topic: str, batch: bytes) -> tuple[int, int]:
@@ -238,7 +266,6 @@ def _request(api: int, version: int, body: bytes) -> bytes:
 
 def _exchange(address: str, requests: bytes) -> bytes:
     """Returns the body of the first response, or nothing if the connection is closed."""
-    host, _, port = address.rpartition(":")
-    with socket.create_connection((host, int(port)), timeout=60) as broker:
+    with connect(address) as broker:
         broker.sendall(requests)
         return frame(broker)[8:]
