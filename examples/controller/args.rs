@@ -24,7 +24,7 @@ A KRaft node: a voter or an observer of a metadata quorum, on its own or togethe
                                 quorum with Kafka's controllers, whose metadata this node cannot interpret (default: 0)
   --election-timeout MS         controller.quorum.election.timeout.ms (default: 1000)
   --fetch-timeout MS            controller.quorum.fetch.timeout.ms (default: 2000)
-  --connections N               the maximum number of connections (default: 1000)
+  --connections N               the maximum number of connections; beyond it only Raft requests are served (default: 1000)
 
 Format a directory once, and start the node without --cluster-id and the next three options. Then a node that has lost
 its directory does not start. Without initial voters or --voters, the node is an observer until it is added to the
@@ -38,8 +38,9 @@ voters, and needs --bootstrap-servers.
 A start with --cluster-id formats an empty directory too. That is safe for an observer, and a voter gets a warning: after
 the loss of its disk it would vote as its former self, and committed records could be lost.
 
-An error of a peer is printed once. A node exits when its disk fails, and does not start if its files have more damage
-than a crash can cause. In that case empty its directory, remove it from the voters and let it rejoin.
+An error of a peer is printed once, and the lack of a leader every ten seconds. A node exits when its disk fails, and does
+not start if its files have more damage than a crash can cause. In that case empty its directory, remove it from the
+voters and let it rejoin.
 
 Ctrl-C, SIGTERM or SIGHUP shuts the node down; a leader resigns first. SIGUSR1 prints the node's state as `state {json}`.
 

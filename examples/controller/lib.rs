@@ -32,6 +32,7 @@
 //! - `peers/` has a connection for each node that the replica sends requests to, and reports the
 //!   outcome of each request.
 //! - `machine/` is the state machine that committed records are applied to.
+//! - `watchdog.rs` warns while the node lacks a leader, or its disk hangs.
 //! - `storage/recovery.rs` rebuilds the replica's state from the files that a crash has left.
 //!
 //! All queues are bounded: a request is not read until there is capacity for it.
@@ -70,6 +71,7 @@ mod status;
 mod storage;
 #[path = "../broker/torn_write.rs"]
 mod torn_write;
+mod watchdog;
 
 use args::Args;
 use client::Failure;
@@ -79,6 +81,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
+use watchdog::Watchdog;
 
 /// The capacity of the replica's input queue.
 const INPUT_CAPACITY: usize = 256;
@@ -92,7 +95,7 @@ pub fn main() -> ExitCode {
         }
         Ok(args) => args,
         Err(error) => {
-            eprintln!("{error}\n\n{}", args::USAGE);
+            drop(writeln!(io::stderr(), "{error}\n\n{}", args::USAGE));
             return ExitCode::from(2);
         }
     };
@@ -100,7 +103,7 @@ pub fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            eprintln!("{}", one_line(&error.to_string()));
+            drop(writeln!(io::stderr(), "{}", one_line(&error.to_string())));
             ExitCode::FAILURE
         }
     }
@@ -129,9 +132,9 @@ async fn serve(args: Args) -> Result<bool, Failure> {
     let listen = &args.listen;
     let listener = TcpListener::bind(listen).await.map_err(|error| format!("{listen}: {error}"))?;
     let (inputs, input_receiver) = mpsc::channel(INPUT_CAPACITY);
-    let max_connections = args.max_connections;
+    let max_connections = server::fit_connections(args.max_connections)?;
     let address = listener.local_addr()?;
-    let node = Node::start(&args, address, inputs.clone())?;
+    let node = Node::start(&args, address, inputs.clone(), Watchdog::spawn())?;
     // Install the signal handlers before printing the "listening" line.
     let mut signals = Signals::new()?;
     print_line(&format!("listening on {address}"));

@@ -1,14 +1,18 @@
 //! Accepting connections, and serving each one's requests in order.
 
-use crate::api::{self, Decoded};
-use crate::frame;
+use crate::api::{self, Decoded, RoutedRequest};
 use crate::node::{Input, Request};
+use crate::{frame, print_line};
 use bytes::Bytes;
+use kafka_coordination::wire::Preamble;
+use kafka_protocol::messages::ApiKey;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 /// The idle timeout of a connection (Kafka's `connections.max.idle.ms`).
@@ -17,47 +21,119 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The timeout for writing a response.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Accepts connections forever. At the connection limit, it waits until a connection closes.
+/// The number of connections beyond the limit. Without them, clients could keep out the votes of an
+/// election, for which the voters open new connections.
+const SPARE_CONNECTIONS: usize = 32;
+
+/// The descriptors for the node's files, and for its own connections to peers.
+const RESERVED_DESCRIPTORS: usize = 64;
+
+/// The least time between two warnings of the limit.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Raises the limit on open files for this many connections. Returns how many it allows: a node exits
+/// if it cannot open a file.
+pub(crate) fn fit_connections(wanted: usize) -> io::Result<usize> {
+    let others = SPARE_CONNECTIONS + RESERVED_DESCRIPTORS;
+    let descriptors = rlimit::increase_nofile_limit(wanted.saturating_add(others) as u64)?;
+    let allowed = usize::try_from(descriptors).unwrap_or(usize::MAX).saturating_sub(others);
+    Ok(allowed.min(wanted).clamp(1, Semaphore::MAX_PERMITS))
+}
+
+/// Accepts connections forever.
 pub(crate) async fn run(listener: TcpListener, max_connections: usize, node: mpsc::Sender<Input>) {
-    let slots = Arc::new(Semaphore::new(max_connections.clamp(1, Semaphore::MAX_PERMITS)));
+    let slots = Arc::new(Semaphore::new(max_connections));
+    let mut spares = SpareConnections::default();
+    let mut warned_at: Option<Instant> = None;
     loop {
-        let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                let node = node.clone();
-                tokio::spawn(async move {
-                    // A connection that breaks affects no other.
-                    drop(serve(stream, &node).await);
-                    drop(slot);
-                });
-            }
+        let Ok((stream, _)) = listener.accept().await else {
             // Out of file descriptors, most likely: connections that end will free some.
-            Err(_) => sleep(Duration::from_millis(100)).await,
+            sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        let node = node.clone();
+        if let Ok(slot) = Arc::clone(&slots).try_acquire_owned() {
+            tokio::spawn(async move {
+                // A connection that breaks affects no other.
+                drop(serve(stream, &node, None).await);
+                drop(slot);
+            });
+            continue;
         }
+        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            warned_at = Some(Instant::now());
+            print_line(&format!(
+                "warning: {max_connections} connections are open, so further ones are served only \
+                 Raft requests (--connections, ulimit -n)"
+            ));
+        }
+        spares.add(stream, node).await;
     }
 }
 
-/// Serves one connection until the peer disconnects or sends an invalid request.
-async fn serve(mut stream: TcpStream, node: &mpsc::Sender<Input>) -> io::Result<()> {
+/// The connections beyond the limit, from the oldest to the newest. Each has its task, and whether it
+/// has sent a request that only replicas send.
+#[derive(Default)]
+struct SpareConnections(Vec<(JoinHandle<()>, Arc<AtomicBool>)>);
+
+impl SpareConnections {
+    /// Serves a connection. If there is no room, it replaces the oldest that is not of a replica, or
+    /// else the oldest.
+    async fn add(&mut self, stream: TcpStream, node: mpsc::Sender<Input>) {
+        self.0.retain(|(task, _)| !task.is_finished());
+        if self.0.len() >= SPARE_CONNECTIONS {
+            let index =
+                self.0.iter().position(|(_, is_replica)| !is_replica.load(Ordering::Relaxed));
+            let (task, _) = self.0.remove(index.unwrap_or(0));
+            task.abort();
+            // Its descriptor is free once the task has ended.
+            drop(task.await);
+        }
+        let is_replica = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&is_replica);
+        let task = tokio::spawn(async move { drop(serve(stream, &node, Some(&flag)).await) });
+        self.0.push((task, is_replica));
+    }
+}
+
+/// Serves one connection until the peer disconnects or sends an invalid request. `spare` is the flag
+/// of a [spare connection](SpareConnections), which also ends at a request that is not of the Raft protocol.
+async fn serve(
+    mut stream: TcpStream,
+    node: &mpsc::Sender<Input>,
+    spare: Option<&AtomicBool>,
+) -> io::Result<()> {
     stream.set_nodelay(true)?;
     while let Some(request) =
         timeout(IDLE_TIMEOUT, frame::read(&mut stream, frame::MAX_REQUEST_BYTES)).await??
     {
-        let response = forward(node, request).await.ok_or(io::ErrorKind::InvalidData)?;
+        let response = forward(node, request, spare).await.ok_or(io::ErrorKind::InvalidData)?;
         timeout(WRITE_TIMEOUT, frame::write(&mut stream, &response)).await??;
     }
     Ok(())
 }
 
-/// Returns the response to a request, or `None` if the request is invalid or gets no response, or
-/// the node has shut down.
-async fn forward(node: &mpsc::Sender<Input>, request: Bytes) -> Option<Bytes> {
-    match api::decode(request).ok()? {
-        Decoded::Response(response) => Some(response),
-        Decoded::Request(body) => {
-            let (reply, response) = oneshot::channel();
-            node.send(Input::Request(Request { body, reply })).await.ok()?;
-            response.await.ok()
+/// Returns the response to a request, or `None` if the request is invalid, is refused or gets no
+/// response, or the node has shut down.
+async fn forward(
+    node: &mpsc::Sender<Input>,
+    request: Bytes,
+    spare: Option<&AtomicBool>,
+) -> Option<Bytes> {
+    let api_key = ApiKey::try_from(Preamble::read(&request).ok()?.api_key).ok()?;
+    let body = match api::decode(request).ok()? {
+        Decoded::Response(response) => return Some(response),
+        Decoded::Request(body) => body,
+    };
+    if let Some(is_replica) = spare {
+        if matches!(body, RoutedRequest::Other(..)) {
+            return None;
+        }
+        if !matches!(api_key, ApiKey::ApiVersions | ApiKey::DescribeQuorum) {
+            is_replica.store(true, Ordering::Relaxed);
         }
     }
+    let (reply, response) = oneshot::channel();
+    node.send(Input::Request(Request { body, reply })).await.ok()?;
+    response.await.ok()
 }

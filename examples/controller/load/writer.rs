@@ -133,7 +133,7 @@ async fn append(
     }
 }
 
-fn request(records: Bytes) -> ProduceRequest {
+pub(crate) fn request(records: Bytes) -> ProduceRequest {
     let partition = PartitionProduceData::default().with_index(0).with_records(Some(records));
     let topic = TopicProduceData::default()
         .with_name(StrBytes::from_static_str(METADATA_TOPIC).into())

@@ -13,6 +13,8 @@ mod replies;
 mod requests;
 mod snapshots;
 mod start;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use start::format;
 
@@ -23,16 +25,16 @@ use crate::peers::Peers;
 use crate::print_line;
 use crate::random::SystemRandom;
 use crate::storage::Disk;
+use crate::watchdog::Watchdog;
 use appends::PendingAppends;
 use bytes::Bytes;
 use kafka_coordination::RequestId;
-use kafka_coordination::kraft::message::Response;
+use kafka_coordination::kraft::message::{Answer, Response};
 use kafka_coordination::kraft::voters::ListenerName;
-use kafka_coordination::kraft::{Correlation, Replica};
+use kafka_coordination::kraft::{Correlation, Replica, ReplicaRole};
 use kafka_coordination::{Clock, SystemClock};
 use replies::PendingRequest;
 use std::collections::HashMap;
-use std::future::pending;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
@@ -46,6 +48,9 @@ const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 
 /// How long a leader may take to resign at a shutdown, in milliseconds.
 const SHUTDOWN_TIMEOUT_MS: u32 = 5_000;
+
+/// The longest sleep of the loop, in milliseconds, so that an idle leader reports its progress.
+const MAX_SLEEP_MS: i64 = 1_000;
 
 /// The inputs of the node.
 #[derive(Debug)]
@@ -75,6 +80,7 @@ pub(crate) struct Node {
     disk: Disk,
     state_machine: StateMachine,
     peers: Peers,
+    watchdog: Watchdog,
     clock: SystemClock,
     random: SystemRandom,
     cluster_id: String,
@@ -108,6 +114,10 @@ impl Node {
                 self.replica.handle_timeout(&mut self.random, now);
                 self.execute_effects()?;
             }
+            // A leader that loses its majority resigns.
+            if self.replica.role() == ReplicaRole::Leader {
+                self.watchdog.note_progress();
+            }
             if let Some(is_graceful) = self.shutdown_result {
                 print_line(if is_graceful { "ended" } else { "ended, and nobody leads" });
                 return Ok(());
@@ -125,13 +135,9 @@ impl Node {
 
     /// Waits for the replica's next deadline.
     async fn sleep_until_deadline(&self) {
-        match self.replica.next_deadline() {
-            Some(deadline) => {
-                let wait_ms = deadline.millis_since(self.clock.monotonic());
-                sleep(Duration::from_millis(wait_ms.unsigned_abs())).await;
-            }
-            None => pending().await,
-        }
+        let (deadline, now) = (self.replica.next_deadline(), self.clock.monotonic());
+        let wait_ms = deadline.map_or(MAX_SLEEP_MS, |it| it.millis_since(now));
+        sleep(Duration::from_millis(wait_ms.clamp(0, MAX_SLEEP_MS).unsigned_abs())).await;
     }
 
     fn handle_input(&mut self, input: Input) {
@@ -139,6 +145,10 @@ impl Node {
         match input {
             Input::Request(request) => self.handle_request(request),
             Input::Response(correlation, response) => {
+                // `leader_id` is no sign of progress: a follower keeps the id of a leader that is gone.
+                if is_successful_fetch(&response) {
+                    self.watchdog.note_progress();
+                }
                 self.replica.handle_response(correlation, response, &mut self.random, now);
             }
             Input::PrintStats => print_line(&format!("state {}", self.state_json())),
@@ -156,5 +166,14 @@ impl Node {
         }
         self.appends.complete_appends(&self.replica);
         self.maybe_snapshot()
+    }
+}
+
+/// Only a leader serves a fetch without an error.
+fn is_successful_fetch(response: &Response) -> bool {
+    match response {
+        Response::Fetch(Answer { partition: Some(it), .. }) => it.error.is_none(),
+        Response::FetchSnapshot(Answer { partition: Some(it), .. }) => it.error.is_none(),
+        _ => false,
     }
 }

@@ -7,6 +7,7 @@ use crate::peers::{Context, Peers};
 use crate::print_line;
 use crate::random::SystemRandom;
 use crate::storage::{Disk, Identity, InitialVoters, MetaProperties, Recovered};
+use crate::watchdog::Watchdog;
 use kafka_coordination::kraft::message::Node as Address;
 use kafka_coordination::kraft::voters::{
     Endpoint, Endpoints, ListenerName, SupportedVersions, VoterSet,
@@ -74,6 +75,7 @@ impl Node {
         args: &Args,
         address: SocketAddr,
         inputs: mpsc::Sender<Input>,
+        watchdog: Watchdog,
     ) -> Result<Self, Failure> {
         let (root, identity, initial_voters) = settings(args, address)?;
         let (node_id, advertised) = (identity.node_id, identity.advertised.clone());
@@ -120,6 +122,7 @@ impl Node {
             disk,
             state_machine: StateMachine::default(),
             peers,
+            watchdog,
             clock,
             random,
             cluster_id,

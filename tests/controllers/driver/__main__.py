@@ -12,6 +12,7 @@ import expected
 import java
 from admin import Refused
 from cluster import Cluster
+from crowded import SmallController, crowded
 from example import SNAPSHOT_RECORDS, ExampleController
 from identity import bootstrap, identities, new_uuid, static
 from kafka import KafkaController
@@ -102,6 +103,8 @@ def main():
     if turns.takes_next() and "server".startswith(options.only) and not options.kafka:
         with scenario("server") as directory:
             server(report, build("kraft_server"), directory)
+    if not options.kafka:
+        run_scenario(crowded, partial(SmallController, options.program or build("controller")), 3, bootstrap)
     report.close()
     return 1 if report.failed else 0
 
