@@ -247,6 +247,7 @@ impl Sessions {
 
     /// Like `get_mut`, for a key that must be in use. A debug build asserts that it is.
     #[inline]
+    #[track_caller]
     pub(super) fn existing_mut(&mut self, key: u32) -> Option<&mut Session> {
         self.slab.existing_mut(key)
     }

@@ -175,6 +175,7 @@ impl TopicTable {
         self.topics.get(index as usize)
     }
 
+    #[track_caller]
     pub(super) fn existing_mut(&mut self, index: u32) -> Option<&mut Topic> {
         existing(self.topics.get_mut(index as usize))
     }
