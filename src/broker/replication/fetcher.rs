@@ -152,8 +152,8 @@ impl Replication {
     /// [`ReplicationEffect::Fetch`](super::ReplicationEffect::Fetch) signals when that changes.
     ///
     /// O(partitions that have changed since the last request), without allocation, while the
-    /// session has the same partitions. While a [throttle](Self#throttles) is exceeded, also
-    /// O(throttled partitions of that leader outside the ISR).
+    /// leader keeps a session with the same partitions. While a [throttle](Self#throttles) is
+    /// exceeded, also O(throttled partitions of that leader outside the ISR).
     ///
     /// Deviation: the request is a full fetch if a partition was removed from the session and
     /// re-added since the last request. The follower may have had another leader in between, with a

@@ -38,6 +38,10 @@ impl FetcherSession {
     ///
     /// Add *all* partitions that are to be fetched, changed or not. The session forgets the
     /// partitions that are not added. Adding them in the same order each time is fastest.
+    ///
+    /// A full request keeps that order, and only a broker's session lets partitions take turns. If
+    /// the broker opens none, the first partitions can fill each response, and the others starve.
+    /// So add those that have returned records last, or use [`update`](Self::update).
     #[doc(alias = "newBuilder")]
     pub fn wish(&mut self) -> WishList<'_> {
         self.roll_back_open_builder();
@@ -66,10 +70,13 @@ impl FetcherSession {
     /// This is the incremental counterpart of [`wish`](Self::wish), for a fetcher that knows which
     /// partitions have changed. It also builds a full request when one is needed. A partition in
     /// both lists stays in the session. A removal is ignored if its topic id differs from the topic
-    /// id in the session. The request may list the changed partitions in any order.
+    /// id in the session. An incremental request may list the changed partitions in any order.
     ///
-    /// O(changed · log changed) without allocation, if only parameters change and all topics have
-    /// ids. Otherwise O(partitions of the session).
+    /// In a full request, the partitions whose fetch offset has changed move to the end, and new
+    /// ones follow them. So partitions take turns also if the broker opens no session (KIP-74).
+    ///
+    /// O(changed · log changed) without allocation, if the request is incremental, only parameters
+    /// change and all topics have ids. Otherwise O(partitions of the session).
     pub fn update<'p>(
         &mut self,
         removed: impl IntoIterator<Item = (TopicIdPartition, &'p TopicName)>,
@@ -94,10 +101,14 @@ impl FetcherSession {
 
         let has_same_partitions =
             !has_removed && builder.existing_count == changed_count && !builder.needs_full_diff;
-        if has_same_partitions && builder.session.topic_id_map.uses_topic_ids() {
+        if has_same_partitions && !builder.is_full && builder.session.topic_id_map.uses_topic_ids()
+        {
             return builder.build_altered_only();
         }
         builder.add_remaining(removal_generation);
+        if builder.is_full {
+            builder.rotate();
+        }
         builder.build()
     }
 
@@ -209,6 +220,25 @@ impl<'a> WishList<'a> {
             }
         }
         self.session.ordered_slots = ordered_slots;
+    }
+
+    /// Gives a full request the order of the previous one, but with the partitions that have a new
+    /// fetch offset at the end. New partitions come last, since a fetcher may remove a partition
+    /// while it handles its records.
+    fn rotate(&mut self) {
+        let FetcherSession { requested_slots, ordered_slots, entries, changes, .. } = self.session;
+        let has_moved = |&slot: &u32| {
+            let entry = entries.get(slot);
+            let previous = entry.previous_data(slot, changes);
+            previous.is_some_and(|it| it.fetch_offset != entry.data.fetch_offset)
+        };
+        let is_kept = |&slot: &u32| entries.get(slot).seen_generation == self.generation;
+        let kept = ordered_slots.iter().copied().filter(is_kept);
+        requested_slots.retain(|&slot| entries.get(slot).pending == PendingChange::NEW);
+        let new_count = requested_slots.len();
+        requested_slots.extend(kept.clone().filter(|slot| !has_moved(slot)));
+        requested_slots.extend(kept.filter(has_moved));
+        requested_slots.rotate_left(new_count);
     }
 
     /// Makes `name` with `id` the topic that partitions are added to.

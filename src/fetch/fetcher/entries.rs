@@ -18,7 +18,7 @@ pub(super) const NO_SLOT: u32 = u32::MAX;
 pub(super) struct PartitionData {
     /// The topic id.
     pub(super) id: TopicId,
-    fetch_offset: i64,
+    pub(super) fetch_offset: i64,
     log_start_offset: i64,
     /// -1 if absent. Not adjacent to the other epoch: the compiler would store both as one vector,
     /// which is slower than two stores.

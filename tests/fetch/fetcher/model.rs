@@ -117,7 +117,18 @@ impl Model {
         unchanged.retain(|(key, _)| {
             !removed.contains(key) && !changed.iter().any(|(it, _)| it.1 == key.1 && it.2 == key.2)
         });
-        self.build(&[changed, &unchanged].concat())
+        let previous = self.partitions.clone();
+        let mut request_data = self.build(&[changed, &unchanged].concat());
+        if self.next.is_full() {
+            // Partitions with a new fetch offset move to the end, and added ones follow them.
+            self.partitions.sort_by_key(|(key, (_, params))| {
+                let index = previous.iter().position(|(it, _)| it == key);
+                let offset = index.map(|index| previous[index].1.1.fetch_offset);
+                (offset != Some(params.fetch_offset), index.unwrap_or(usize::MAX))
+            });
+            request_data.to_send = self.requested_partitions();
+        }
+        request_data
     }
 
     pub(crate) fn build(

@@ -178,15 +178,14 @@ impl SessionAndModel {
             }),
         );
 
-        // An update may list its partitions in any order. That order decides the order of a new
-        // session, and which of two names for one id wins.
+        // An incremental update may list its partitions in any order. That order decides which of
+        // two names for one id wins.
         let to_send = listed(plan.to_send());
         let position = |name: &str, partition: i32| {
             to_send.iter().position(|(key, _)| key.1 == name && key.2 == partition)
         };
-        expected.to_send.sort_by_key(|(key, _)| position(&key.1, key.2));
-        if self.model.next.is_full() {
-            self.model.partitions.sort_by_key(|(key, _)| position(&key.0, key.1));
+        if !self.model.next.is_full() {
+            expected.to_send.sort_by_key(|(key, _)| position(&key.1, key.2));
         }
         if self.model.has_same_partitions(&previous)
             && expected.can_use_topic_ids

@@ -1,5 +1,6 @@
 //! `FetcherSession::update`, compared with a request builder that gets every partition.
 
+use crate::fetcher::fixture::{NO_ID, TOPIC_ID_A, at_offset, handle_success, key};
 use kafka_coordination::fetch::{
     AnsweredTopic, FetchParams, FetchPlan, FetcherSession, PartitionRequest, ResponseHead,
     SessionPartition,
@@ -23,6 +24,32 @@ fn contents(plan: FetchPlan<'_>) -> impl PartialEq + core::fmt::Debug + use<> {
         set(plan.partitions()),
         set(plan.topic_names()),
     )
+}
+
+/// Each response opens no session, and has room for one batch of the first partition.
+#[test]
+fn without_a_session_the_partitions_with_a_backlog_take_turns() {
+    let topic = &TopicName::from("a");
+    for (id, version) in [(TOPIC_ID_A, 18), (NO_ID, 12)] {
+        for lists_unchanged in [false, true] {
+            let mut session = FetcherSession::new(1);
+            let (mut offsets, mut served) = ([0; 3], Vec::new());
+            for _ in 0..7 {
+                let is_listed =
+                    |it: &i32| lists_unchanged || served.last().is_none_or(|last| last == it);
+                let changed = (0..3).filter(is_listed).map(|partition| {
+                    let params = at_offset(offsets[partition as usize]);
+                    SessionPartition { id, topic, partition, params }
+                });
+                let first = session.update([], changed).to_send().next().unwrap().partition;
+                let all = [0, 1, 2].map(|partition| key(id, topic, partition));
+                assert!(handle_success(&mut session, version, 0, &all).is_processable());
+                offsets[first as usize] += 1;
+                served.push(first);
+            }
+            assert_eq!(served, [0, 1, 2, 0, 1, 2, 0], "{version} {lists_unchanged}");
+        }
+    }
 }
 
 proptest! {
