@@ -305,11 +305,20 @@ impl FetchCache {
     ///
     /// The response includes partitions in the order of the reads, and only partitions of the
     /// context. A full fetch with epoch 0 creates a session with the partitions that were read, in
-    /// the same order, and evicts at most one other session. If no session can be evicted from a
-    /// full shard, or a limit is reached, the session id is 0 and the response is still complete.
+    /// the same order, and evicts at most one other session. If the new session does not fit even
+    /// then, the session id is 0 and the response is still complete.
     ///
     /// O(reads). For a new session O(partitions in the request), and amortised O(log sessions +
-    /// topics of the evicted session).
+    /// topics of the evicted session). At a limit it looks at the oldest session of each shard.
+    ///
+    /// Deviation: Kafka limits only the slots. At a limit on [partitions], [bytes] or a
+    /// [principal's sessions], the request evicts the oldest stale session of any shard and
+    /// principal, and the new session takes its slot if it then fits. So a client may need one
+    /// request for each session that it displaces. These limits evict no session that is not stale.
+    ///
+    /// [partitions]: CacheConfig::with_cached_partitions_max
+    /// [bytes]: CacheConfig::with_cached_bytes_max
+    /// [principal's sessions]: CacheConfig::with_principal_sessions_max
     #[doc(alias = "updateAndGenerateResponseData")]
     pub fn finish(
         &mut self,

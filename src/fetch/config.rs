@@ -118,8 +118,8 @@ impl CacheConfig {
         Ok(self)
     }
 
-    /// Sets the number of shards: 1 to 1024, by default 8 (KAFKA-9401). A session is evicted only
-    /// for a new session in the same shard. [`ShardRouter`](super::ShardRouter) documents the
+    /// Sets the number of shards: 1 to 1024, by default 8 (KAFKA-9401). A full shard evicts only
+    /// its own sessions. [`ShardRouter`](super::ShardRouter) documents the
     /// session id range of each shard.
     ///
     /// # Errors
@@ -183,7 +183,8 @@ impl CacheConfig {
 
     /// The maximum total number of partitions in all sessions. By default there is no limit.
     /// Exceeding it has the same effect as exceeding
-    /// [`with_session_partitions_max`](Self::with_session_partitions_max).
+    /// [`with_session_partitions_max`](Self::with_session_partitions_max), but a request for a new
+    /// session first [evicts a stale one](super::FetchCache::finish).
     #[must_use]
     pub const fn with_cached_partitions_max(mut self, partitions: u64) -> Self {
         self.limits.cached_partitions = partitions;
@@ -192,7 +193,7 @@ impl CacheConfig {
 
     /// The maximum memory of all sessions together, in bytes. By default there is no limit.
     /// Exceeding it has the same effect as exceeding
-    /// [`with_session_partitions_max`](Self::with_session_partitions_max).
+    /// [`with_cached_partitions_max`](Self::with_cached_partitions_max).
     ///
     /// A session takes up to 9 times the size of the requests that listed its partitions (12 times
     /// with [`ChangeTracking::On`]), plus about 700 bytes. Most sessions take 2 to 4 times that
@@ -229,7 +230,8 @@ impl CacheConfig {
     }
 
     /// The maximum number of sessions per principal. By default there is no limit. A request for a
-    /// further session gets a complete response and no session (KAFKA-12797).
+    /// further session [evicts a stale one](super::FetchCache::finish). Unless that was the
+    /// principal's own, it gets a complete response and no session (KAFKA-12797).
     #[must_use]
     pub const fn with_principal_sessions_max(mut self, sessions: u32) -> Self {
         self.limits.principal_sessions = sessions;

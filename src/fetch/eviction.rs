@@ -14,36 +14,57 @@ use crate::slab::existing;
 use crate::time::Monotonic;
 
 impl FetchCache {
-    /// Checks the limits for a new session, and evicts a session if the shard is full. Returns the
-    /// shard's session id range, or `None` if a limit is reached or no session can be evicted.
+    /// Makes room for a new session by evicting at most one. Returns the session id range of its
+    /// shard, or `None` if it does not fit.
     pub(super) fn reserve_session_slot(
         &mut self,
         new_session: &NewSession,
         now: Monotonic,
         evicted: &mut Option<Evicted>,
     ) -> Option<Range<i32>> {
-        let limits = &self.config.limits;
-        let partitions = new_session.table.len() as u64;
-        let bytes = Session::bytes(&new_session.table, self.tracks_changes());
-        if partitions > u64::from(limits.session_partitions)
-            || self.stats.partitions.saturating_add(partitions) > limits.cached_partitions
-            || self.stats.bytes.saturating_add(bytes) > limits.cached_bytes
-            || self.session_count_of(new_session.principal) >= limits.principal_sessions
-        {
+        let size = as_u32(new_session.table.len());
+        if size > self.config.limits.session_partitions {
             return None;
         }
-        let index = self.shards.router.next_shard() % self.shards.by_index.len();
+        let shard_count = self.shards.by_index.len();
+        if !self.has_room_for(new_session) {
+            self.shards.has_reached_limit = true;
+            let stale = (0..shard_count).filter_map(|shard| self.oldest_stale(shard, now));
+            let (_, victim_id) = stale.min()?;
+            *evicted = self.evict(victim_id, EvictionReason::Stale);
+            // The new session takes the victim's slot. Another shard might need a second eviction.
+            let ids = existing(self.shards.get_mut(victim_id))?.ids.clone();
+            return self.has_room_for(new_session).then_some(ids);
+        }
+        let index = self.shards.router.next_shard() % shard_count;
         let shard = self.shards.by_index.get(index)?;
         let ids = shard.ids.clone();
         if shard.session_count >= self.config.shard_capacity() {
             let is_privileged = new_session.fetcher == FetcherKind::Follower;
-            let size = as_u32(new_session.table.len());
-            let (key, reason) = self.select_victim(index, is_privileged, size, now)?;
-            let &Session { id: session_id, principal, .. } = existing(self.sessions.get(key))?;
-            *evicted = Some(Evicted { session_id, principal, reason });
-            self.remove(key, RemovalReason::Evicted(reason));
+            let stale = self.oldest_stale(index, now).map(|(_, id)| (id, EvictionReason::Stale));
+            let order = &self.shards.by_index.get(index)?.eviction_order;
+            let (victim_id, reason) =
+                stale.or_else(|| order.victim_by_priority(is_privileged, size))?;
+            *evicted = self.evict(victim_id, reason);
         }
         Some(ids)
+    }
+
+    /// Whether a new session is within the limits that it shares with other sessions.
+    fn has_room_for(&self, new_session: &NewSession) -> bool {
+        let limits = &self.config.limits;
+        let partitions = new_session.table.len() as u64;
+        let bytes = Session::bytes(&new_session.table, self.tracks_changes());
+        self.stats.partitions.saturating_add(partitions) <= limits.cached_partitions
+            && self.stats.bytes.saturating_add(bytes) <= limits.cached_bytes
+            && self.session_count_of(new_session.principal) < limits.principal_sessions
+    }
+
+    fn evict(&mut self, session_id: i32, reason: EvictionReason) -> Option<Evicted> {
+        let key = existing(self.sessions.find(session_id))?;
+        let principal = existing(self.sessions.get(key))?.principal;
+        self.remove(key, RemovalReason::Evicted(reason));
+        Some(Evicted { session_id, principal, reason })
     }
 
     /// The session count of a principal. Always 0 unless there is a limit per principal.
@@ -51,15 +72,9 @@ impl FetchCache {
         self.principal_session_counts.get(&principal).copied().unwrap_or(0)
     }
 
-    /// Selects the session to evict from a full shard for a new session with this privilege
-    /// (follower or consumer) and partition count.
-    fn select_victim(
-        &mut self,
-        shard: usize,
-        is_privileged: bool,
-        size: u32,
-        now: Monotonic,
-    ) -> Option<(u32, EvictionReason)> {
+    /// The last use and the id of a shard's least recently used session, if that is stale. Builds
+    /// the shard's eviction order if it has none.
+    fn oldest_stale(&mut self, shard: usize, now: Monotonic) -> Option<(Monotonic, i32)> {
         let Shard { ids, eviction_order, .. } = self.shards.by_index.get_mut(shard)?;
         if !eviction_order.is_enabled() {
             let sessions = self.sessions.iter_mut().filter(|session| ids.contains(&session.id));
@@ -73,12 +88,11 @@ impl FetchCache {
             let key = existing(self.sessions.find(id))?;
             let session = self.sessions.existing_mut(key)?;
             if session.last_used == stored_last_used {
-                return Some((key, EvictionReason::Stale));
+                return Some((stored_last_used, id));
             }
             eviction_order.update_last_used(id, &mut session.eviction_key, session.last_used);
         }
-        let (id, reason) = eviction_order.victim_by_priority(is_privileged, size)?;
-        Some((existing(self.sessions.find(id))?, reason))
+        None
     }
 
     /// Records the use of a session in the eviction order of its shard.
@@ -100,7 +114,7 @@ type PriorityKey = (bool, u32, i32);
 ///
 /// The sorted sets are built when the shard is full, and maintained until it is half empty.
 /// Building them costs O(log sessions) for each session that was created while they were not
-/// maintained.
+/// maintained. Once a new session has met a limit of the whole cache, all shards keep them.
 ///
 /// A request changes the sets only if its session's size changes, or the session's age passes the
 /// eviction threshold. The set that is sorted by last use is updated lazily: an outdated timestamp

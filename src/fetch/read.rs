@@ -232,7 +232,8 @@ pub struct FetchAnswer {
     pub session_id: i32,
     /// How long the fetcher is throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// The session that was evicted for the new session.
+    /// The session that was evicted for the new session. At a limit of the cache, there can be one
+    /// although the session id is 0.
     pub evicted: Option<Evicted>,
 }
 

@@ -73,8 +73,8 @@ impl ShardRouter {
     }
 }
 
-/// A shard of the cache, with a range of session ids. A session is evicted only for a new session
-/// in the same shard. Kafka: `FetchSessionCacheShard`.
+/// A shard of the cache, with a range of session ids. A full shard evicts one of its own
+/// sessions. Kafka: `FetchSessionCacheShard`.
 #[derive(Debug)]
 pub(super) struct Shard {
     pub(super) ids: Range<i32>,
@@ -94,6 +94,9 @@ pub(super) struct Shards {
     pub(super) router: ShardRouter,
     /// Whether any shard has built its eviction order.
     pub(super) has_eviction_order: bool,
+    /// Whether a new session has met a limit that it shares with other sessions. Such a limit can
+    /// be reached in nearly empty shards, so they keep their eviction order from then on.
+    pub(super) has_reached_limit: bool,
 }
 
 impl Shards {
@@ -110,6 +113,7 @@ impl Shards {
             first_index: 0,
             router,
             has_eviction_order: false,
+            has_reached_limit: false,
         }
     }
 
@@ -293,10 +297,11 @@ impl FetchCache {
             RemovalReason::Evicted(EvictionReason::Smaller) => self.stats.evicted_smaller += 1,
         }
         let half_capacity = self.config.shard_capacity() / 2;
+        let keeps_order = self.shards.has_reached_limit;
         if let Some(shard) = existing(self.shards.get_mut(session.id)) {
             shard.session_count -= 1;
             shard.eviction_order.remove(session.id, session.eviction_key);
-            if shard.session_count < half_capacity {
+            if shard.session_count < half_capacity && !keeps_order {
                 shard.eviction_order.disable();
             }
         }

@@ -379,6 +379,26 @@ fn a_flood_of_abandoned_sessions_costs_bounded_memory() {
     }
 }
 
+/// The shards are less than half full, so only the limit keeps their eviction order.
+#[test]
+fn an_eviction_at_a_limit_does_not_sort_the_sessions_again() {
+    let [few, many] = [80, 8_000].map(|sessions| {
+        let config = CacheConfig::default().with_slots(100_000).expect("in range");
+        let mut host = Host::new(config.with_cached_partitions_max(sessions));
+        let partitions = [partition(0, 0)];
+        let topics = [topic(0, &partitions)];
+        let open = |host: &mut Host, count| {
+            (0..count)
+                .for_each(|_| assert_ne!(host.serve_idle(&request(0, 0, &topics)).session_id, 0));
+        };
+        open(&mut host, sessions);
+        host.now = host.now.saturating_add(120_001);
+        open(&mut host, 1);
+        allocation_counter::measure(|| open(&mut host, 40)).count_total
+    });
+    assert!(many < 2 * few, "{many} allocations, and {few} with a hundredth of the sessions");
+}
+
 #[test]
 fn a_session_that_keeps_replacing_its_topics_costs_bounded_memory() {
     use kafka_coordination::fetch::ForgottenTopic;

@@ -146,7 +146,50 @@ fn a_principal_whose_session_was_evicted_may_have_another() {
     assert!(evicting.evicted.is_some());
     let recreation = broker.at_time(2002).serve(&request_of(7), |_| at_hwm(10));
     assert!(recreation.evicted.is_some());
-    assert_eq!(broker.at_time(3003).serve(&request_of(7), |_| at_hwm(10)).session_id, 0);
+    assert_eq!(broker.at_time(3002).serve(&request_of(7), |_| at_hwm(10)).session_id, 0);
+}
+
+#[test]
+fn at_a_limit_each_request_evicts_the_oldest_stale_session_of_any_shard() {
+    let request_of = |partitions| fetch(0, 0).with_first_partitions(FOO, partitions);
+    for large in [request_of(4), request_of(4).follower()] {
+        let mut broker = Broker::new(CacheConfig::default().with_cached_partitions_max(6));
+        let [in_use, second, first] =
+            [0, 2, 1].map(|now| broker.at_time(now).open_session(&request_of(2)));
+        let mut serve = |now, request| {
+            let response = broker.at_time(now).serve(request, |_| at_hwm(10));
+            (response.session_id != 0, response.evicted)
+        };
+        assert_eq!(serve(120_000, &large), (false, None), "no session is stale");
+        let incremental = fetch(in_use, 1);
+        assert_eq!(serve(120_001, &incremental), (true, None));
+        assert_eq!(serve(130_000, &large), (false, Some(first)));
+        assert_eq!(serve(130_000, &large), (true, Some(second)));
+        assert_eq!(serve(130_000, &large), (false, None));
+        let stats = broker.cache.stats();
+        assert_eq!((stats.evicted_stale, stats.evictions(), stats.refused), (2, 2, 3));
+    }
+}
+
+#[test]
+fn a_session_that_fits_after_an_eviction_at_a_limit_needs_no_second_one_for_its_slot() {
+    let config = CacheConfig::default().with_slots(8).unwrap().with_principal_sessions_max(1);
+    let mut broker = Broker::new(config);
+    let request_of = |principal| fetch(0, 0).principal(principal).with_partition(FOO, 0);
+    let ids =
+        [7, 6, 5, 0, 4, 3, 2, 1].map(|it| broker.at_time(it).open_session(&request_of(it as u64)));
+    let response = broker.at_time(120_001).serve(&request_of(0), |_| at_hwm(10));
+    assert_eq!(response.evicted, Some(ids[3]));
+    assert_eq!(broker.session(response.session_id).principal, 0);
+}
+
+#[test]
+fn a_session_with_too_many_partitions_of_its_own_evicts_no_stale_one() {
+    let mut broker = broker_with_partition_limit_3();
+    broker.open_session(&fetch(0, 0).with_partition(FOO, 0));
+    let response =
+        broker.at_time(5000).serve(&fetch(0, 0).with_first_partitions(FOO, 4), |_| at_hwm(10));
+    assert_eq!((response.session_id, response.evicted), (0, None));
 }
 
 #[test]

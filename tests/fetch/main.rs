@@ -10,6 +10,7 @@
 //! | `change_tracking` | which partitions a fetch visits if the host marks those that change |
 //! | `shards` | evictions, and a cache for each shard |
 //! | `limits` | limits that Kafka does not have |
+//! | `aging` | months of clients that abandon their sessions |
 //! | `state` | export and import |
 //! | `sizes` | the size of a response with large counts and lengths |
 //! | `monitoring` | `tracing` events |
@@ -45,6 +46,7 @@
 )]
 #![allow(clippy::struct_excessive_bools, reason = "a random operation has a flag for each choice")]
 
+mod aging;
 mod allocations;
 mod change_tracking;
 mod decisions;

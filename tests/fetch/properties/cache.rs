@@ -151,7 +151,7 @@ fn fs_05_a_consumer_never_evicts_a_follower_that_is_not_stale() {
 }
 
 #[test]
-fn fs_06_a_creation_evicts_at_most_one_session_and_a_rejected_creation_none() {
+fn fs_06_a_creation_evicts_at_most_one_session_and_a_rejected_creation_only_a_stale_one() {
     after_each_step(|| {
         |_, step| {
             let StepOutcome::Finished(finished) = &step.outcome else { return Ok(()) };
@@ -169,7 +169,8 @@ fn fs_06_a_creation_evicts_at_most_one_session_and_a_rejected_creation_none() {
             let ended = is_over_limit.then_some(finished.response.session_id);
             prop_assert_eq!(removed, evicted.into_iter().chain(ended).collect::<Vec<_>>());
             if finished.response.session_id == 0 {
-                prop_assert_eq!(evicted, None);
+                let victim = evicted.and_then(|id| step.before.session(id));
+                prop_assert!(victim.is_none_or(|it| is_stale(it, step.now)));
             }
             Ok(())
         }

@@ -75,9 +75,11 @@ proptest! {
     fn a_full_cache_evicts_the_sessions_that_the_reference_model_evicts(
         slots in 1..5_u32,
         eviction_ms in select(&[0, 2, 3, 5]),
+        (shards, cached_partitions) in select(&[(1, u64::MAX), (1, u64::MAX), (2, 7), (8, 5)]),
         operations in vec(timed_operation(), 1..50),
     ) {
-        let cache_params = cache_params(slots, eviction_ms);
+        let mut cache_params = CacheParams { shards, ..cache_params(shards * slots, eviction_ms) };
+        cache_params.limits.cached_partitions = cached_partitions;
         let mut checker = ModelChecker::new(&cache_params, ChangeTracking::Off);
         run(&cache_params, ChangeTracking::Off, &operations, |_, step| checker.replay(step))?;
     }

@@ -10,8 +10,9 @@
 //! - **FS-3** A session's cached size is the number of its partitions when it was last used.
 //! - **FS-4** Every live id is in its shard's range, is found, and is unique and positive.
 //! - **FS-5** A consumer's session never evicts a follower's session that is not stale.
-//! - **FS-6** Creating a session removes at most one other; a rejected creation removes none.
-//! - **FS-7** The eviction count is the number of creations that removed a session. Closing a
+//! - **FS-6** Creating a session removes at most one other; a rejected creation removes at most a
+//!   stale one, which counts against a limit.
+//! - **FS-7** The eviction count is the number of requests that evicted a session. Closing a
 //!   session is not an eviction.
 //! - **FS-8** No session is empty after it has accepted a request; epochs are 1 to 2147483647.
 //! - **FS-9** Replaying an accepted request gets `INVALID_FETCH_SESSION_EPOCH` and changes nothing.

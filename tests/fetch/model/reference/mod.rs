@@ -426,6 +426,48 @@ impl Model {
         read_results.iter().filter(is_repeated).count()
     }
 
+    fn is_within_limits(&self, principal: u64, size: usize) -> bool {
+        let sessions = self.sessions();
+        let principal_sessions = sessions.iter().filter(|it| it.borrow().principal == principal);
+        self.partitions() as u64 + size as u64 <= self.limits.cached_partitions
+            && principal_sessions.count() < self.limits.principal_sessions as usize
+    }
+
+    /// Evicts at most one session. Returns the shard that has room for the new one.
+    fn make_room(
+        &mut self,
+        requested: &RequestedSession,
+        size: usize,
+        now: i64,
+        response: &mut Response,
+    ) -> Option<usize> {
+        if size > self.limits.session_partitions as usize {
+            return None;
+        }
+        let (shard_index, victim) = if self.is_within_limits(requested.principal, size) {
+            let index = self.only_shard.map_or(self.round_robin_shard(), |shard| shard as usize);
+            self.next_shard = self.next_shard.wrapping_add(1);
+            let is_privileged = requested.fetcher == FetcherKind::Follower;
+            (index, self.shards[index].try_evict(is_privileged, size as i64, now).ok()?)
+        } else {
+            let stale = self.shards.iter().zip(0..);
+            let stale = stale.filter_map(|(shard, index)| Some((shard.oldest_stale(now)?, index)));
+            let ((_, id), index) = stale.min()?;
+            (index, Some((id, EvictionReason::Stale)))
+        };
+        if let Some((id, reason)) = victim {
+            let shard = &mut self.shards[shard_index];
+            response.evicted = Some((id, shard.find(id).unwrap().borrow().principal, reason));
+            shard.remove(id);
+            *match reason {
+                EvictionReason::Stale => &mut self.counts.evicted_stale,
+                EvictionReason::Unprivileged => &mut self.counts.evicted_unprivileged,
+                _ => &mut self.counts.evicted_smaller,
+            } += 1;
+        }
+        self.is_within_limits(requested.principal, size).then_some(shard_index)
+    }
+
     fn create(
         &mut self,
         requested_session: &RequestedSession,
@@ -451,37 +493,13 @@ impl Model {
                 None => entries.push(entry),
             }
         }
-        let principal_sessions = self
-            .sessions()
-            .iter()
-            .filter(|it| it.borrow().principal == requested_session.principal)
-            .count();
-        if entries.len() > self.limits.session_partitions as usize
-            || self.partitions() as u64 + entries.len() as u64 > self.limits.cached_partitions
-            || principal_sessions >= self.limits.principal_sessions as usize
-        {
-            self.counts.rejected += 1;
-            return;
-        }
-        let round_robin = self.round_robin_shard();
-        let shard_index = self.only_shard.map_or(round_robin, |shard| shard as usize);
-        self.next_shard = self.next_shard.wrapping_add(1);
-        let ids = self.session_id_range(shard_index);
-        let shard = &mut self.shards[shard_index];
-        let is_privileged = requested_session.fetcher == FetcherKind::Follower;
-        let Ok(evicted) = shard.try_evict(is_privileged, entries.len() as i64, now) else {
+        let Some(shard_index) = self.make_room(requested_session, entries.len(), now, response)
+        else {
             self.counts.rejected += 1;
             return;
         };
-        if let Some((id, reason)) = evicted {
-            response.evicted = Some((id, shard.find(id).unwrap().borrow().principal, reason));
-            shard.remove(id);
-            *match reason {
-                EvictionReason::Stale => &mut self.counts.evicted_stale,
-                EvictionReason::Unprivileged => &mut self.counts.evicted_unprivileged,
-                _ => &mut self.counts.evicted_smaller,
-            } += 1;
-        }
+        let ids = self.session_id_range(shard_index);
+        let shard = &mut self.shards[shard_index];
         assert!(
             (ids.0..ids.1).contains(&new_session_id) && shard.find(new_session_id).is_none(),
             "shard {shard_index} cannot issue the id {new_session_id}"

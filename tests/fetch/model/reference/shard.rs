@@ -129,6 +129,12 @@ impl Shard {
         }
     }
 
+    /// The last use and the id of the least recently used session, if that is stale.
+    pub(crate) fn oldest_stale(&self, now: i64) -> Option<(i64, i32)> {
+        let oldest = self.eviction_maps.last_used.first().copied();
+        oldest.filter(|&(last_used, _)| exceeds(self.eviction_ms, last_used, now))
+    }
+
     /// Evicts a session if that is needed and allowed. Returns the evicted session, or `Err` if the
     /// shard stays full.
     pub(crate) fn try_evict(
@@ -140,8 +146,7 @@ impl Shard {
         if self.sessions.len() < self.max_entries {
             return Ok(None);
         }
-        let &(last_used, id) = self.eviction_maps.last_used.first().ok_or(())?;
-        if exceeds(self.eviction_ms, last_used, now) {
+        if let Some((_, id)) = self.oldest_stale(now) {
             return Ok(Some((id, EvictionReason::Stale)));
         }
         let evictable = if is_privileged {
