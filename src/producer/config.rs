@@ -8,6 +8,9 @@ use super::validation::{FirstSequence, Verify};
 use super::verification::Guard;
 use crate::time::Timestamp;
 
+/// How long a load keeps a producer of old records. It outlasts the retries of a client.
+const KEPT_AFTER_LOAD_MS: i64 = 3_600_000;
+
 /// The time from which a producer's age is counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the record's timestamp or the append time")]
@@ -18,9 +21,14 @@ pub enum ExpiryTime {
     Record,
     /// The host's time when the producer's last batch or marker was appended. Neither snapshots
     /// nor logs store this time. So a loaded or replayed producer is as old as its record's
-    /// timestamp says, but at most half of the expiration. That outlasts its retries. Idle
-    /// producers never expire if the state is rebuilt more often than that. A replayed producer is
-    /// also no older than the batches before its own.
+    /// timestamp says, but has at least an hour left, or half of the expiration if that is less. A
+    /// later retry of old records can be stored twice. Idle producers never expire if the state is
+    /// always rebuilt before `expire` is called at the end of that time.
+    ///
+    /// A timestamp in the future counts as the time of the load. A replayed producer is also no
+    /// older than the batches before its own.
+    ///
+    /// Deviation: Kafka goes by the record's timestamp alone.
     Append,
 }
 
@@ -77,6 +85,7 @@ impl ProducerConfig {
     /// - [`ExpiryTime::Append`]. Clients choose the timestamps of their records. By those, a
     ///   producer that copies old records expires while it still retries, and its retry is stored
     ///   twice. With this setting, a producer's age counts from the time that the host passes.
+    ///   A load loses that time, and keeps a producer of old records for only an hour.
     /// - [`FirstSequence::ZeroInNewLog`]. A host that does not have a partition yet cannot report a
     ///   [refusal](super#refusals). If it then stores the producer's second batch, librdkafka
     ///   reports the first as delivered too. This setting rejects the second batch, and clients
@@ -223,11 +232,12 @@ impl ProducerConfig {
 
     /// The time that counts as the append time of a stored batch with this timestamp.
     ///
-    /// A producer of old records may have written just now, and still retry. With the whole
-    /// expiration from each load on, a broker that restarts daily would keep all producers.
+    /// A producer of old records may have written just now, and still retry. The time that it gets
+    /// for that is short, since a broker that never runs for so long would keep all producers.
     #[inline]
     pub(super) fn estimate_append_time(&self, timestamp: Timestamp, now: Timestamp) -> Timestamp {
-        timestamp.clamp(now.saturating_add(-(self.expiration_ms / 2)), now)
+        let age_max_ms = (self.expiration_ms - KEPT_AFTER_LOAD_MS).max(self.expiration_ms / 2);
+        timestamp.clamp(now.saturating_add(-age_max_ms), now)
     }
 }
 

@@ -136,12 +136,15 @@ impl ProducerStates {
 
     /// Handles a new log start offset. Producers and open transactions stay, even if all their
     /// records are deleted (KIP-360).
+    ///
+    /// Deviation: if the log has no snapshot, one stays [due](Self::snapshot_due) even if no record
+    /// is left. Kafka writes none then, and forgets these producers at its next start.
     #[doc(alias = "onLogStartOffsetIncremented")]
     pub fn on_log_start(&mut self, offset: i64) {
         self.transactions.remove_with_marker_below(offset);
         self.pending_map_end_offset = self.pending_map_end_offset.max(offset);
         self.advance_map_end_offset();
-        self.snapshots.set_last_taken(self.snapshots.latest().unwrap_or(offset));
+        self.snapshots.set_last_taken(self.snapshots.latest().unwrap_or(0));
         self.check_invariants(None);
     }
 

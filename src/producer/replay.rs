@@ -32,9 +32,10 @@ impl ProducerStates {
     /// the high watermark that it has stored.
     ///
     /// `now` is the current time, not that of the batch. With
-    /// [`ExpiryTime::Append`](super::ExpiryTime::Append), the producer is kept for at least half of
-    /// the expiration from `now` on, however old its records are. A log is in the order of its
-    /// appends, so the batch also counts as at least as young as each batch before it.
+    /// [`ExpiryTime::Append`](super::ExpiryTime::Append), the producer is kept for at least an hour
+    /// from `now` on, or half of the expiration if that is less, however old its records are. A log
+    /// is in the order of its appends, so the batch also counts as at least as young as each batch
+    /// before it.
     ///
     /// If the batch ends a transaction, the result is that of
     /// [`next_completed`](Self::next_completed), for a host that rebuilds its transaction index.

@@ -42,6 +42,9 @@ pub enum FirstSequence {
     ///
     /// The first of several in-flight batches to a new partition may be rejected because the
     /// broker's metadata lags. This rule keeps the second batch from being accepted out of order.
+    ///
+    /// Deviation: Kafka accepts any sequence. With this rule, librdkafka and aiokafka deliver
+    /// nothing more if their topic is deleted and created again while they write.
     ZeroInNewLog,
     /// At sequence 0. A producer that expired can only continue with a new epoch.
     Zero,

@@ -63,6 +63,8 @@ struct Replay {
     files: BTreeMap<String, Vec<u8>>,
     /// The verification guards seen so far, by their ids in the scenario.
     guards: BTreeMap<u64, Guard>,
+    /// The log start offset that the scenario has passed last.
+    log_start: i64,
     /// The expected state, in the JSON format of the vectors.
     expected: Value,
     outcome: Outcome,
@@ -83,6 +85,7 @@ impl Replay {
             config,
             files: BTreeMap::new(),
             guards: BTreeMap::new(),
+            log_start: 0,
             expected: json!({
                 "producers": {}, "ongoing_txns": [], "unreplicated_txns": [],
                 "first_unstable_offset": null, "first_undecided_offset": null,
@@ -144,7 +147,10 @@ impl Replay {
     fn log_step(&mut self, op: &str, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
         match op {
             "update_map_end_offset" => self.states.set_map_end_offset(step.integer("offset")?),
-            "log_start_offset_incremented" => self.states.on_log_start(step.integer("offset")?),
+            "log_start_offset_incremented" => {
+                self.log_start = step.integer("offset")?;
+                self.states.on_log_start(self.log_start);
+            }
             "truncate_and_reload" => self.truncate_and_reload(step)?,
             "truncate_fully_and_start_at" => {
                 let deleted = self.states.truncate_fully(step.integer("offset")?);
@@ -344,6 +350,7 @@ impl Replay {
     fn truncate_and_reload(&mut self, step: &Fields<'_>) -> Result<(), String> {
         let log_start = step.integer("log_start_offset")?;
         let log_end = step.integer("log_end_offset")?;
+        self.log_start = log_start;
         let must_keep = log_start <= log_end && self.states.snapshots().contains(log_start);
         let truncation = self.states.truncate(log_start, log_end);
         let now = now(step)?;
@@ -373,6 +380,13 @@ impl Replay {
     fn take_snapshot(&mut self, expect: &Fields<'_>) -> Result<(), String> {
         let due = self.states.snapshot_due();
         let expected = expect.find("offset").map(integer).transpose()?;
+        // Without a snapshot, Kafka takes the log start for the last one. If the host does not write
+        // the snapshot that is due here, the rest of the vector applies.
+        let is_purged = due.is_some_and(|offset| offset <= self.log_start);
+        if expected.is_none() && is_purged && self.states.snapshots().last_taken() == 0 {
+            pins::report_deviation("snapshot of a purged log");
+            return Ok(());
+        }
         check_eq("offset", &expected, &due)?;
         let Some(offset) = due else {
             return Ok(());

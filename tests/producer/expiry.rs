@@ -125,7 +125,7 @@ fn expiration_uses_the_record_timestamp_or_the_append_time() {
 }
 
 #[test]
-fn by_append_time_a_loaded_producer_stays_for_at_least_half_of_the_expiration() {
+fn by_append_time_a_loaded_producer_stays_for_at_least_half_of_a_short_expiration() {
     let config = expiring_after(1000).with_expiry_time(ExpiryTime::Append);
     for (timestamp, expires_at) in
         [(-1, 50_500), (10, 50_500), (49_800, 50_800), (i64::MAX, 51_000)]
@@ -136,6 +136,22 @@ fn by_append_time_a_loaded_producer_stays_for_at_least_half_of_the_expiration() 
         let entry = SnapshotEntry::new(1, log.states.producer(1).unwrap());
         assert_eq!(log.states.load_snapshot(1, [entry], Timestamp::from_millis(50_000)), Ok(0));
         assert_eq!((log.expire(expires_at - 1), log.expire(expires_at)), (0, 1), "{timestamp}");
+    }
+}
+
+#[test]
+fn a_load_gives_a_producer_of_old_records_an_hour_or_half_of_the_expiration() {
+    const HOUR: i32 = 3_600_000;
+    for (expiration_ms, left_ms) in
+        [(1, 1), (2 * HOUR - 2, HOUR - 1), (2 * HOUR + 2, HOUR), (i32::MAX, HOUR)]
+    {
+        let mut log = Log::new(expiring_after(expiration_ms).with_expiry_time(ExpiryTime::Append));
+        assert_eq!(log.append_from_client(&data_batch(1, 0, 0, 0, 0)), ACCEPTED);
+        let entry = SnapshotEntry::new(1, log.states.producer(1).unwrap());
+        let now = Timestamp::from_millis(1 << 40);
+        assert_eq!(log.states.load_snapshot(1, [entry], now), Ok(0));
+        let end = now.as_millis() + i64::from(left_ms);
+        assert_eq!((log.expire(end - 1), log.expire(end)), (0, 1), "{expiration_ms}");
     }
 }
 

@@ -166,6 +166,27 @@ fn the_snapshot_at_the_log_start_keeps_the_producers_of_deleted_segments() {
     }
 }
 
+#[test]
+fn a_log_that_is_purged_to_its_end_gets_a_snapshot() {
+    for is_truncation in [false, true] {
+        let mut log = Log::without_verification();
+        assert_eq!(log.append_as_follower(&data_batch(7, 0, 0, 2, 0)), ACCEPTED);
+        let purge = |states: &mut ProducerStates| {
+            if is_truncation {
+                assert!(!states.truncate(3, 3).must_load);
+            } else {
+                states.on_log_start(3);
+            }
+        };
+        purge(&mut log.states);
+        let imported = ProducerStates::import(ProducerConfig::default(), &log.states.export());
+        assert_eq!([log.states.snapshot_due(), imported.unwrap().snapshot_due()], [Some(3); 2]);
+        log.states.snapshot_written(3);
+        purge(&mut log.states);
+        assert_eq!(log.states.snapshot_due(), None);
+    }
+}
+
 /// The cleared state ends at the log start too, so its end does not show whether that one loaded.
 #[test]
 fn a_corrupt_snapshot_at_the_log_start_does_not_hide_a_newer_one() {

@@ -10,6 +10,7 @@ use kafka_coordination::producer::{
     increment,
 };
 
+const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 86_400_000;
 const NOW: Timestamp = Timestamp::from_millis(100 * DAY_MS);
 
@@ -127,7 +128,7 @@ fn at_the_limit_a_replay_evicts_an_idle_producer_before_one_of_old_records() {
 fn a_replayed_producer_is_as_young_as_an_earlier_batch_whose_timestamp_has_passed() {
     let now = NOW.as_millis();
     for (earlier, is_truncated, kept_ms) in
-        [(now, false, DAY_MS), (now + 1, false, DAY_MS / 2), (now, true, DAY_MS / 2)]
+        [(now, false, DAY_MS), (now + 1, false, HOUR_MS), (now, true, HOUR_MS)]
     {
         let mut states = ProducerStates::new(ProducerConfig::recommended());
         states.replay(&with_timestamp(data_batch(-1, -1, -1, -1, 0), earlier), NOW).unwrap();
@@ -141,9 +142,9 @@ fn a_replayed_producer_is_as_young_as_an_earlier_batch_whose_timestamp_has_passe
 }
 
 #[test]
-fn a_replayed_producer_is_kept_for_half_of_the_expiration_to_all_of_it() {
+fn a_replayed_producer_is_kept_for_an_hour_to_the_whole_expiration() {
     let now = NOW.as_millis();
-    for (timestamp, kept_ms) in [(-1, DAY_MS / 2), (now - 5, DAY_MS - 5), (i64::MAX, DAY_MS)] {
+    for (timestamp, kept_ms) in [(-1, HOUR_MS), (now - 5, DAY_MS - 5), (i64::MAX, DAY_MS)] {
         let mut states = ProducerStates::new(ProducerConfig::recommended());
         states.replay(&with_timestamp(data_batch(1, 0, 0, 0, 0), timestamp), NOW).unwrap();
         let expired = [kept_ms - 1, kept_ms].map(|it| states.expire(NOW.saturating_add(it)));

@@ -57,7 +57,7 @@ impl Reference {
     pub(crate) fn on_log_start(&mut self, offset: i64) {
         self.on_high_watermark(offset);
         self.set_end_offset(self.end_offset.max(offset));
-        self.last_snapshot_offset = self.snapshots.last().copied().unwrap_or(offset);
+        self.last_snapshot_offset = self.snapshots.last().copied().unwrap_or(0);
     }
 
     /// Returns the deleted snapshots, and whether the state must be loaded.
@@ -131,9 +131,11 @@ impl Reference {
         Ok(completed)
     }
 
-    /// A stored batch is not from the future, and not older than half of the expiration.
+    /// A stored batch is not from the future, and has an hour or half of the expiration left.
     fn append_time_of(&self, timestamp: i64) -> i64 {
-        timestamp.min(self.now).max(self.now.saturating_sub(self.settings.expiration_ms / 2))
+        let expiration_ms = self.settings.expiration_ms;
+        let left_ms = (expiration_ms - expiration_ms / 2).min(3_600_000);
+        timestamp.min(self.now).max(self.now.saturating_sub(expiration_ms - left_ms))
     }
 
     fn remember_timestamp(&mut self, timestamp: i64) {
