@@ -376,6 +376,20 @@ fn a_description_is_requested_and_stored_and_then_deleted_before_its_group_is_re
 }
 
 #[test]
+fn a_group_that_is_empty_at_the_load_expires_with_its_description() {
+    let (mut broker, group_id) = (Broker::new(0, Fencing::Tokens, true), GROUPS[0]);
+    broker.load();
+    broker.send_heartbeat(group_id, 0);
+    broker.flush().unwrap();
+    broker.push(group_id);
+    broker.send_heartbeat(group_id, -1);
+    broker.flush().unwrap();
+    assert!(broker.connections.has_stored);
+    broker.crash(broker.batches.len());
+    assert_eq!(broker.clean_up(), Ok(()));
+}
+
+#[test]
 fn a_plugin_that_is_not_declared_is_named_before_a_description_leaks() {
     let runs = (0..1_000).map(|seed| Broker::new(seed, Fencing::Tokens, false).simulate());
     let harmful: Vec<_> = runs.filter(|(result, _)| result.is_err()).take(10).collect();
