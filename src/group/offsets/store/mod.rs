@@ -324,7 +324,8 @@ impl OffsetStore {
     /// Whether a group has committed or pending transactional offsets, or uncommitted changes.
     pub(in crate::group) fn has_offsets(&self, group_id: Text<'_>) -> bool {
         let group = self.groups.get_by_name(group_id.as_bytes());
-        group.is_some_and(|group| group.offsets > 0 || group.references > 0)
+        // A deleted offset keeps its page until its tombstone is committed.
+        group.is_some_and(|group| !group.pages.is_empty() || group.references > 0)
     }
 
     /// Returns the ids of the groups that exist, in no particular order.
