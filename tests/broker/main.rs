@@ -38,6 +38,8 @@ mod idempotent_producer;
 mod internal_topics;
 mod log;
 mod peer_errors;
+#[path = "../support/recorded_groups.rs"]
+mod recorded_groups;
 #[cfg(feature = "wire")]
 #[path = "../support/refusal_cases.rs"]
 mod refusal_cases;

@@ -30,6 +30,8 @@ mod mistakes;
 mod monitoring;
 mod operations;
 mod protocol;
+#[path = "../support/recorded_groups.rs"]
+mod recorded_groups;
 mod reported_cases;
 #[path = "../support/seed.rs"]
 mod seed;

@@ -8,21 +8,25 @@ use kafka_coordination::group::streams::{
     StreamsConfig, StreamsHeartbeat, StreamsHeartbeatResponse, TopologyDescription, TopologyNode,
 };
 use kafka_coordination::group::{
-    GroupConfig, GroupEnv, GroupOutput, GroupProtocol, GroupResponse, JoinGroup,
+    GroupConfig, GroupEnv, GroupOutput, GroupProtocol, GroupResponse, GroupWriteKind, JoinGroup,
 };
 use kafka_coordination::group_record::{
     GroupRecordKey, GroupRecordType, StreamsGroupMetadataValue, StreamsTopology, Subtopology,
 };
 use kafka_coordination::metadata::ClusterImage;
+use kafka_coordination::producer::{Content, MarkerKind};
 use kafka_coordination::topology::{
     Ending, Fencing, InMemoryPlugin, Plugin, TopologyConfig, TopologyEpoch,
 };
-use kafka_coordination::{Monotonic, RequestId, SeededRandom};
+use kafka_coordination::transaction::{ProducerKey, TransactionMarker, TransactionResponse};
+use kafka_coordination::{Monotonic, RequestId, SeededRandom, TransactionVersion};
 
 use crate::events::without_host_mistakes;
+use crate::recorded_groups::{RecordedGroups, check_queries, offset_commit};
 use crate::replica::{NOW, Replica};
 
 pub(super) const GROUP: &str = "words";
+pub(super) const MEMBER: &str = "member";
 /// The epoch of the group's topology.
 pub(super) const TOPOLOGY_EPOCH: i32 = 3;
 /// The stored topology epoch if no description is stored.
@@ -57,9 +61,13 @@ pub(super) struct Host {
 fn shard(leader_epoch: i32) -> GroupShard {
     let streams = StreamsConfig::default().with_initial_rebalance_delay_ms(0);
     let config = GroupConfig::default().with_initial_rebalance_delay_ms(0);
-    let config = config.with_streams_groups(streams);
+    let config = config.with_streams_groups(streams).with_offsets_retention_ms(600_000);
     let topology = TopologyConfig::default().with_plugin(Plugin::Present(Fencing::Tokens));
     GroupShard::with_topology(config, topology, leader_epoch)
+}
+
+const fn marker(producer_id: i64, commit: bool) -> TransactionMarker {
+    TransactionMarker::new(ProducerKey::new(producer_id, 0), commit, 0, TransactionVersion::V1)
 }
 
 impl Host {
@@ -90,7 +98,8 @@ impl Host {
 
     fn call_and_poll(&mut self, call: impl FnOnce(&mut GroupShard, &mut GroupEnv<'_>)) {
         let (image, Replica { log, disk }) = (&ClusterImage::new(), &mut self.replica);
-        let env = &mut GroupEnv { now: self.now, time: NOW, image, random: &mut self.random };
+        let time = NOW.saturating_add(self.now.as_millis());
+        let env = &mut GroupEnv { now: self.now, time, image, random: &mut self.random };
         call(&mut self.shard, env);
         while let Some(output) = self.shard.poll(log, env, |batch| disk.store(batch)) {
             let GroupOutput::Respond { request, response } = output else { panic!("{output:?}") };
@@ -143,6 +152,43 @@ impl Host {
                 Some(_) => assert_eq!(plugin_epoch, stored, "a description is lost"),
             }
         }
+    }
+
+    /// Asserts that the coordinator answers the queries of the topology manager as the log does.
+    pub(super) fn check_queries(&self) {
+        let mut states = vec![RecordedGroups::default()];
+        for batch in self.replica.disk.read() {
+            let (producer_id, producer_epoch) = (batch.header().producer_id, 0);
+            let kind = match batch.producer_batch().unwrap().content {
+                Content::Marker(it) => marker(producer_id, it.kind == MarkerKind::Commit).into(),
+                _ if producer_id >= 0 => {
+                    GroupWriteKind::Transactional { producer_id, producer_epoch }
+                }
+                _ => GroupWriteKind::Plain,
+            };
+            let records = batch.records().unwrap().map(Result::unwrap);
+            let state =
+                states.last().unwrap().after(kind, records.map(|it| (it.key.unwrap(), it.value)));
+            if batch.header().last_offset() < self.replica.log.high_watermark() {
+                states.clear();
+            }
+            states.push(state);
+        }
+        check_queries(self.shard.as_ref(), (GROUP, &[MEMBER, "unknown"]), &states, true);
+    }
+
+    /// Sends `TxnOffsetCommit`, which the transaction coordinator verifies at once.
+    pub(super) fn stage_offset(&mut self, producer_id: i64) {
+        let (log, producer) = (&mut self.replica.log, ProducerKey::new(producer_id, 0));
+        let verified = TransactionResponse::AddPartitions(Ok(())).into();
+        let admission = log.offset_commit_admission(producer, 3, NOW).unwrap();
+        let admitted = admission.map(|it| log.finish_admission(it, verified).unwrap());
+        let commit = offset_commit(GROUP);
+        self.request(|shard, id, env| shard.stage_offsets(id, producer, &commit, admitted, env));
+    }
+
+    pub(super) fn end_transaction(&mut self, producer_id: i64, commit: bool) {
+        self.request(|shard, id, env| shard.write_marker(id, &marker(producer_id, commit), env));
     }
 
     /// Commits one batch, if there is one.
@@ -290,7 +336,7 @@ impl Host {
         let topology = StreamsTopology { epoch: TOPOLOGY_EPOCH, subtopologies: vec![subtopology] };
         let heartbeat = StreamsHeartbeat {
             group_id: GROUP,
-            member_id: "member",
+            member_id: MEMBER,
             member_epoch,
             rebalance_timeout_ms: 60_000,
             topology: (member_epoch == 0).then_some(&topology),
@@ -318,7 +364,7 @@ impl Host {
     /// Sends `StreamsGroupTopologyDescriptionUpdate`.
     pub(super) fn push_description(&mut self, description: TopologyDescription) -> RequestId {
         self.request(|shard, id, env| {
-            shard.push_topology_description(id, GROUP, "member", TOPOLOGY_EPOCH, description, env);
+            shard.push_topology_description(id, GROUP, MEMBER, TOPOLOGY_EPOCH, description, env);
         })
     }
 

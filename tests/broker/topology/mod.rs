@@ -14,8 +14,9 @@ use kafka_coordination::group::{DeleteGroupError, GroupResponse};
 use kafka_coordination::topology::{DescriptionStatus, Ending, TopologyEpoch};
 use kafka_coordination::{ErrorCode, Random, RequestId, SeededRandom};
 
+use crate::recorded_groups::{PLAIN_REQUESTS, PRODUCER_IDS, send_plain_request};
 use crate::seed::seeds;
-use host::{GROUP, Host, NOT_STORED, TOPOLOGY_EPOCH, UNCERTAIN, description};
+use host::{GROUP, Host, MEMBER, NOT_STORED, TOPOLOGY_EPOCH, UNCERTAIN, description};
 
 /// Longer than both the cleanup interval and the plugin call timeout.
 const CLEANUP_MS: i64 = 600_001;
@@ -318,13 +319,29 @@ fn a_push_gets_a_retriable_error_while_the_coordinator_is_loading() {
     assert_eq!(error_code(&mut host, push), ErrorCode::CoordinatorLoadInProgress);
 }
 
+/// Sends a request that the descriptions depend on only through the queries of the manager.
+fn send_other_request(host: &mut Host, random: &mut SeededRandom) {
+    let mut below = |bound: usize| random.below(NonZeroU32::new(bound as u32).unwrap()) as usize;
+    match below(4 + PLAIN_REQUESTS) {
+        0..2 => host.stage_offset(PRODUCER_IDS[below(2)]),
+        choice @ 2..4 => host.end_transaction(PRODUCER_IDS[below(2)], choice == 2),
+        choice => {
+            host.request(|shard, id, env| {
+                send_plain_request(shard.coordinator(), id, (GROUP, MEMBER), choice - 4, env);
+            });
+        }
+    }
+}
+
 #[test]
 fn the_invariants_hold_under_random_overlaps_and_failures() {
     for seed in seeds(150) {
         println!("seed {seed}");
         let (mut host, mut random) = (group_with_member(), SeededRandom::new(seed));
+        // Offsets and other members keep descriptions, so half of the runs have none.
+        let choices = NonZeroU32::new(if seed % 2 == 0 { 27 } else { 36 }).unwrap();
         for _ in 0..80 {
-            match random.below(NonZeroU32::new(27).unwrap()) {
+            match random.below(choices) {
                 0 | 1 => _ = host.heartbeat(0, 1),
                 2 | 3 => _ = host.heartbeat(-1, 1),
                 4..=6 => _ = host.push_description(description()),
@@ -343,6 +360,7 @@ fn the_invariants_hold_under_random_overlaps_and_failures() {
                     host.replica.disk.fails_writes = false;
                     host.commit_next_batch();
                 }
+                27.. => send_other_request(&mut host, &mut random),
                 step => {
                     if step == 25 {
                         host.resign();
@@ -350,10 +368,21 @@ fn the_invariants_hold_under_random_overlaps_and_failures() {
                     host.crash(random.below(NonZeroU32::new(2).unwrap()) == 0);
                 }
             }
+            host.check_queries();
         }
-        // Without further requests the group expires, and its description is deleted.
         host.replica.disk.fails_writes = false;
-        for _ in 0..4 {
+        host.run_until_idle();
+        for producer_id in PRODUCER_IDS {
+            host.end_transaction(producer_id, false);
+        }
+        host.run_until_idle();
+        // A load reports each group to the manager again, and could hide a lost report.
+        if random.below(NonZeroU32::new(2).unwrap()) == 0 {
+            host.crash(true);
+        }
+        host.check_queries();
+        // Without further requests the offset and the group expire, and its description is deleted.
+        for _ in 0..5 {
             host.run_until_idle();
             host.advance_clock(CLEANUP_MS);
         }

@@ -9,10 +9,16 @@ use super::plugin::{FENCINGS, SlowPlugin, below};
 use super::{CLEANUP_MS, GROUPS, STEPS};
 use crate::events::host_mistakes;
 use crate::fixtures::{PUSH_REQUEST, at_ms};
+use crate::recorded_groups::{
+    PLAIN_REQUESTS, PRODUCER_IDS, RecordedGroups, check_queries, offset_commit, send_plain_request,
+};
 use crate::seed::seeds;
 use crate::streams_host::{Record, config_without_delays, join, minimal_heartbeat, topology};
 use bytes::Bytes;
-use kafka_coordination::group::{GroupOutput, GroupProtocol, GroupResponse, GroupWrite, JoinGroup};
+use kafka_coordination::group::offsets::{Producer, TransactionEnd};
+use kafka_coordination::group::{
+    GroupOutput, GroupProtocol, GroupResponse, GroupWrite, GroupWriteKind, JoinGroup,
+};
 use kafka_coordination::group_record::{
     GroupRecordKey, GroupRecordType, StreamsGroupMetadataValue, StreamsTopology,
 };
@@ -21,6 +27,8 @@ use kafka_coordination::{Monotonic, SeededRandom, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MEMBER: &str = PUSH_REQUEST.member_id;
+/// The instance id and the member id of a static member.
+const INSTANCE: &str = "static";
 
 /// The requests that have no response, and the plugin calls that are about to start.
 #[derive(Default)]
@@ -70,7 +78,9 @@ struct Broker {
     shard: Option<Shard>,
     leader_epoch: i32,
     connections: Connections,
-    batches: Vec<Vec<Record>>,
+    batches: Vec<(GroupWriteKind, Vec<Record>)>,
+    /// The groups in an empty log, and after each batch.
+    states: Vec<RecordedGroups>,
     /// How many batches no crash can remove.
     committed: usize,
     in_flight: Option<GroupWrite>,
@@ -85,13 +95,14 @@ struct Broker {
 impl Broker {
     fn new(seed: u64, fencing: Fencing, declares_plugin: bool) -> Self {
         Self {
-            config: GroupConfig::default(),
+            config: GroupConfig::default().with_offsets_retention_ms(CLEANUP_MS),
             fencing,
             declares_plugin,
             shard: None,
             leader_epoch: 0,
             connections: Connections::default(),
             batches: Vec::new(),
+            states: vec![RecordedGroups::default()],
             committed: 0,
             in_flight: None,
             is_failing: false,
@@ -103,7 +114,9 @@ impl Broker {
     }
 
     fn end_offset(&self, batches: usize) -> i64 {
-        self.batches[..batches].iter().map(Vec::len).sum::<usize>().try_into().unwrap()
+        // A marker takes one offset.
+        let offsets = self.batches[..batches].iter().map(|it| it.1.len().max(1));
+        offsets.sum::<usize>().try_into().unwrap()
     }
 
     /// Makes a call if the broker is up, and then those that the guide asks for.
@@ -163,6 +176,29 @@ impl Broker {
         self.wait(300);
     }
 
+    /// Sends a request that the descriptions depend on only through the queries of the manager.
+    fn send_other_request(&mut self) {
+        let group_id = GROUPS[below(&mut self.random, GROUPS.len())];
+        let producer = Producer { id: PRODUCER_IDS[below(&mut self.random, 2)], epoch: 0 };
+        match below(&mut self.random, 6 + PLAIN_REQUESTS) {
+            0 => self.call(|Shard { groups, .. }, it, env| {
+                groups.stage_offsets(it.open(group_id, 0), producer, &offset_commit(group_id), env);
+            }),
+            choice @ 1..3 => self.end_transaction(producer.id, choice == 1),
+            // A static member joins, leaves, or leaves only for a restart.
+            choice @ 3..6 => self.heartbeat_as(Some(INSTANCE), group_id, [0, -1, -2][choice - 3]),
+            choice => self.call(|Shard { groups, .. }, it, env| {
+                send_plain_request(groups, it.open("", 0), (group_id, MEMBER), choice - 6, env);
+            }),
+        }
+    }
+
+    fn end_transaction(&mut self, id: i64, is_committed: bool) {
+        let producer = Producer { id, epoch: 0 };
+        let end = TransactionEnd { producer, is_committed, coordinator_epoch: 0 };
+        self.call(|shard, it, env| shard.groups.end_transaction(it.open("", 0), &end, env));
+    }
+
     fn wait(&mut self, ms: i64) {
         self.now = self.now.saturating_add(ms);
         self.call(|_, _, _| {});
@@ -174,7 +210,8 @@ impl Broker {
         if !self.is_failing {
             result = Ok(self.end_offset(self.batches.len()));
             let records = write.records().map(|(key, value)| (key.into(), value.map(Into::into)));
-            self.batches.push(records.collect());
+            self.batches.push((write.kind(), records.collect()));
+            self.states.push(self.states.last().unwrap().after(write.kind(), write.records()));
         }
         self.call(|shard, _, env| shard.groups.appended(write.id(), result, env));
     }
@@ -208,6 +245,7 @@ impl Broker {
         self.shard = None;
         self.in_flight = None;
         self.batches.truncate(batches);
+        self.states.truncate(batches + 1);
         self.connections.at_coordinator.clear();
         self.connections.at_manager.clear();
     }
@@ -221,8 +259,17 @@ impl Broker {
         if !self.declares_plugin {
             shard.groups = GroupCoordinator::new(config.with_streams_groups(streams));
         }
-        for (key, value) in self.batches.iter().flatten() {
-            shard.groups.replay(key, value.as_deref()).unwrap();
+        for (kind, records) in &self.batches {
+            if let GroupWriteKind::Marker { producer_id, commit, .. } = *kind {
+                shard.groups.replay_end(producer_id, commit);
+            }
+            for (key, value) in records {
+                if let GroupWriteKind::Transactional { producer_id, .. } = *kind {
+                    shard.groups.replay_staged(producer_id, key, value.as_deref()).unwrap();
+                } else {
+                    shard.groups.replay(key, value.as_deref()).unwrap();
+                }
+            }
         }
         self.shard = Some(shard);
         self.leader_epoch += 1;
@@ -233,6 +280,16 @@ impl Broker {
 
     /// The member joins with the epoch 0, and leaves with -1. Each new group has another topology.
     fn send_heartbeat(&mut self, group_id: &'static str, member_epoch: i32) {
+        self.heartbeat_as(None, group_id, member_epoch);
+    }
+
+    fn heartbeat_as(
+        &mut self,
+        instance_id: Option<&str>,
+        group_id: &'static str,
+        member_epoch: i32,
+    ) {
+        let member_id = instance_id.unwrap_or(MEMBER);
         let next_epoch = self.batches.len().try_into().unwrap();
         self.call(|shard, connections, env| {
             let epoch = shard.groups.topology_epochs(group_id).map_or(next_epoch, |it| it.current);
@@ -241,6 +298,7 @@ impl Broker {
                 0 => StreamsHeartbeat { group_id, version: 1, ..join(MEMBER, &topology) },
                 _ => heartbeat(group_id, member_epoch),
             };
+            let request = StreamsHeartbeat { member_id, instance_id, ..request };
             shard.groups.streams_heartbeat(connections.open(group_id, member_epoch), &request, env);
         });
     }
@@ -279,13 +337,17 @@ impl Broker {
     /// The stored epoch in the last committed record of a streams group, unless it is removed.
     fn recorded(&self, group_id: &str) -> Option<StoredEpoch> {
         let key = GroupRecordKey { record_type: GroupRecordType::StreamsGroupMetadata, group_id };
-        let mut records = self.batches[..self.committed].iter().flatten();
+        let mut records = self.batches[..self.committed].iter().flat_map(|it| &it.1);
         let (_, value) = records.rfind(|it| GroupRecordKey::decode(&it.0) == Ok(key))?;
         let value = StreamsGroupMetadataValue::decode(value.as_ref()?).unwrap();
         Some(Belief::of_value(&value).unwrap().stored)
     }
 
     fn check(&self) -> Result<(), String> {
+        let (states, is_appended) = (&self.states[self.committed..], self.in_flight.is_none());
+        for (shard, group_id) in self.shard.iter().flat_map(|it| GROUPS.map(|id| (it, id))) {
+            check_queries(&shard.groups, (group_id, &[MEMBER, INSTANCE]), states, is_appended);
+        }
         let check = |id| self.plugin.check(id, self.recorded(id).unwrap_or(StoredEpoch::None));
         GROUPS.into_iter().try_for_each(check)
     }
@@ -307,9 +369,30 @@ impl Broker {
         Ok(())
     }
 
+    /// Each write and each load reports a group to the manager. Here a cleanup finds a member in
+    /// both views of the group, so that only the rollback of its join can report the empty group.
+    fn reject_last_join(&mut self, group_id: &'static str) -> Result<(), String> {
+        self.load();
+        self.send_heartbeat(group_id, 0);
+        self.flush()?;
+        self.push(group_id);
+        self.flush()?;
+        self.send_heartbeat(group_id, -1);
+        self.append();
+        self.now = self.now.saturating_add(CLEANUP_MS);
+        self.send_heartbeat(group_id, 0);
+        self.is_failing = true;
+        self.append();
+        Ok(())
+    }
+
     /// Without further faults and heartbeats, each request gets its response, and each group expires.
     fn clean_up(&mut self) -> Result<(), String> {
         self.load();
+        self.flush()?;
+        for producer_id in PRODUCER_IDS {
+            self.end_transaction(producer_id, false);
+        }
         for _ in 0..6 {
             self.flush()?;
             self.wait(CLEANUP_MS);
@@ -324,9 +407,17 @@ impl Broker {
     /// Returns the first difference between the records and the plugin, and the warnings until then.
     fn simulate(&mut self) -> (Result<(), String>, Vec<String>) {
         host_mistakes(|| {
+            // Offsets and other members keep descriptions, so some runs have none.
+            let other_requests = below(&mut self.random, 3);
             for _ in 0..STEPS {
+                if below(&mut self.random, 8) < other_requests {
+                    self.send_other_request();
+                }
                 self.step();
                 self.check()?;
+            }
+            if below(&mut self.random, 2) == 0 {
+                self.reject_last_join(GROUPS[1])?;
             }
             self.clean_up()
         })

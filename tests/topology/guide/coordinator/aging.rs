@@ -113,7 +113,7 @@ impl Broker {
             });
         }
         assert!(served_after_refusal > 0, "seed {seed}: {refused} were refused");
-        let table: BTreeMap<_, _> = self.batches.iter().flatten().cloned().collect();
+        let table: BTreeMap<_, _> = self.batches.iter().flat_map(|it| it.1.clone()).collect();
         assert!(table.values().all(Option::is_none), "seed {seed}: a record is left");
         let shard = self.shard.as_ref().unwrap();
         let stats = shard.manager.stats();
