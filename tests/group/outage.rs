@@ -67,6 +67,8 @@ pub(crate) enum Step {
     },
     JoinStreams,
     JoinClassic,
+    /// The consumer's next heartbeat, after the minimum time between two resolutions.
+    Heartbeat,
     LeaveConsumer,
     LeaveStreams,
     Resolve {
@@ -74,12 +76,55 @@ pub(crate) enum Step {
     },
 }
 
-/// The group that the requests are for, and the steps.
-pub(crate) type Outage = (&'static str, Vec<Step>);
+/// The group that the requests are for, the host, and the steps.
+pub(crate) type Outage = (&'static str, MetadataHost, Vec<Step>);
+
+/// How the host provides its metadata.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MetadataHost {
+    /// The image's offset never rises, so only the count of created topics makes a resolution due.
+    keeps_offset: bool,
+    /// A resolution has the topics from the time of its request, not from that of its result.
+    resolves_at_request: bool,
+}
+
+pub(crate) fn outage() -> impl Strategy<Value = Outage> {
+    let metadata = (prop::bool::weighted(0.7), any::<bool>()).prop_map(
+        |(keeps_offset, resolves_at_request)| MetadataHost { keeps_offset, resolves_at_request },
+    );
+    (select(&GROUPS[..]), metadata, prop_oneof![mixed_steps(), repeated_rejections()])
+}
+
+/// A group with some state, and then several rejected writes that change it. Timers fire while
+/// each write is in flight, and may take its work for done.
+fn repeated_rejections() -> impl Strategy<Value = Vec<Step>> {
+    use Step::{CreateTopic, DeleteGroup, DeleteOffsets, DeleteTopic, Expire, Heartbeat, Wait};
+    const STAGE: Step = Step::Commit { is_transactional: true };
+    const BY_NAME: Step = Step::JoinConsumer { by_regex: false };
+    const RESOLVE: Step = Step::Resolve { succeeds: true };
+    const RESOLVING: &[Step] =
+        &[Step::JoinConsumer { by_regex: true }, RESOLVE, CreateTopic, Heartbeat];
+    const STATES_AND_INPUTS: &[(&[Step], &[Step])] = &[
+        (&[Step::Commit { is_transactional: false }], &[DeleteTopic, DeleteOffsets, DeleteGroup]),
+        (&[BY_NAME], &[Step::LeaveConsumer, CreateTopic, Heartbeat, DeleteGroup]),
+        (&[BY_NAME, Step::LeaveConsumer], &[DeleteGroup, BY_NAME, Step::JoinStreams]),
+        (&[Step::JoinClassic, Wait(25_000)], &[Wait(25_000), DeleteGroup, BY_NAME]),
+        (RESOLVING, &[STAGE, CreateTopic, RESOLVE]),
+        (RESOLVING, &[RESOLVE, Heartbeat, Step::Resolve { succeeds: false }, STAGE]),
+    ];
+    select(STATES_AND_INPUTS).prop_flat_map(|(state, inputs)| {
+        let timers = vec(select(&[Expire, Expire, Wait(10_001)]), 0..4);
+        let round = (subsequence(inputs, 1..=3), timers, Just(vec![Step::Reject]));
+        vec(round, 2..4).prop_map(|rounds| {
+            let rounds = rounds.into_iter().flat_map(<[_; 3]>::from).flatten();
+            state.iter().flat_map(|&input| [input, Step::Flush]).chain(rounds).collect()
+        })
+    })
+}
 
 /// A few inputs whose writes succeed, and then rounds of inputs whose writes mostly fail. All are of
 /// one or two themes, so that a chain of particular steps is likely.
-pub(crate) fn outage() -> impl Strategy<Value = Outage> {
+fn mixed_steps() -> impl Strategy<Value = Vec<Step>> {
     use Step::{
         Append, Commit, CreateTopic, DeleteGroup, EndTransaction, Flush, JoinConsumer,
         LeaveConsumer, Reject, Resolve, Wait,
@@ -110,14 +155,13 @@ pub(crate) fn outage() -> impl Strategy<Value = Outage> {
         let rounds = vec((inputs, select(&[Reject, Reject, Reject, Reject, Append, Flush])), 2..7);
         (any::<bool>(), vec(select(themes.concat()), 0..5), rounds)
     });
-    let steps = steps.prop_map(|(has_offsets, before, rounds)| {
+    steps.prop_map(|(has_offsets, before, rounds)| {
         let before =
             has_offsets.then_some(Commit { is_transactional: false }).into_iter().chain(before);
         let rounds =
             rounds.into_iter().flat_map(|(inputs, result)| inputs.into_iter().chain([result]));
         before.flat_map(|input| [input, Flush]).chain(rounds).collect()
-    });
-    (select(&GROUPS[..]), steps)
+    })
 }
 
 /// A coordinator that has finished its load, with all that its host keeps.
@@ -131,7 +175,9 @@ pub(crate) struct Host {
     log_end_offset: i64,
     /// The keys whose last record outside of a transaction is no tombstone.
     live_keys: BTreeSet<Vec<u8>>,
-    resolutions: Vec<(Box<str>, Vec<Box<str>>)>,
+    metadata: MetadataHost,
+    /// The group, its regexes, and the image and the time of the request.
+    resolutions: Vec<(Box<str>, Vec<Box<str>>, ClusterImage, Timestamp)>,
     created_topics: usize,
     open_requests: BTreeSet<RequestId>,
     last_request: u64,
@@ -154,6 +200,7 @@ impl Host {
             in_flight: in_flight.cloned(),
             log_end_offset: log.len() as i64,
             live_keys: BTreeSet::new(),
+            metadata: MetadataHost::default(),
             resolutions: Vec::new(),
             created_topics: 0,
             open_requests: BTreeSet::new(),
@@ -176,7 +223,7 @@ impl Host {
                 GroupOutput::Append(write) => assert_eq!(self.in_flight.replace(write), None),
                 GroupOutput::Respond { request, .. } => _ = self.open_requests.remove(&request),
                 GroupOutput::ResolveRegexes { group_id, regexes, .. } => {
-                    self.resolutions.push((group_id, regexes));
+                    self.resolutions.push((group_id, regexes, self.image.clone(), self.time));
                 }
                 // The share coordinators are silent too.
                 _ => {}
@@ -193,7 +240,8 @@ impl Host {
     }
 
     fn change_image(&mut self, change: impl FnOnce(&mut ImageDelta)) {
-        let mut delta = ImageDelta::new(self.image.offset() + 1);
+        let mut delta =
+            ImageDelta::new(self.image.offset() + i64::from(!self.metadata.keeps_offset));
         change(&mut delta);
         let changes = self.image.apply(&delta).unwrap();
         self.call(|it, env| it.image_changed(&changes, env));
@@ -281,6 +329,10 @@ impl Host {
                 };
                 self.request(|it, id, env| it.consumer_heartbeat(id, &join, env));
             }
+            Step::Heartbeat => {
+                self.run(group_id, Step::Wait(10_001));
+                self.send_heartbeat(group_id);
+            }
             Step::LeaveConsumer => {
                 let leave = consumer_heartbeat(group_id, -1);
                 self.request(|it, id, env| it.consumer_heartbeat(id, &leave, env));
@@ -311,21 +363,41 @@ impl Host {
                 };
                 self.request(|it, id, env| it.join(id, &join, env));
             }
-            Step::Resolve { succeeds } => {
-                let Some((group_id, regexes)) = self.resolutions.pop() else { return };
-                let names: Vec<_> = self.topics().into_iter().map(|(name, _)| name).collect();
-                let matching = |regex: &str| if regex == REGEX { &names[..] } else { &[] };
-                let topics = &regexes.iter().map(|it| (&**it, matching(it))).collect::<Vec<_>>();
-                let (image_offset, started) = (self.image.offset(), self.time);
-                let resolved = ResolvedExpressions { image_offset, started, topics };
-                self.call(|it, env| it.resolved(&group_id, succeeds.then_some(&resolved), env));
-            }
+            Step::Resolve { succeeds } => self.resolve(succeeds),
         }
+    }
+
+    fn resolve(&mut self, succeeds: bool) {
+        let Some((group_id, regexes, image, time)) = self.resolutions.pop() else { return };
+        let (image, started) = if self.metadata.resolves_at_request {
+            (&image, time)
+        } else {
+            (&self.image, self.time)
+        };
+        let names: Vec<_> =
+            TOPICS.into_iter().filter(|it| image.topic_by_name(it).is_some()).collect();
+        let matching = |regex: &str| if regex == REGEX { &names[..] } else { &[] };
+        let topics = &regexes.iter().map(|it| (&**it, matching(it))).collect::<Vec<_>>();
+        let resolved = ResolvedExpressions { image_offset: image.offset(), started, topics };
+        self.call(|it, env| it.resolved(&group_id, succeeds.then_some(&resolved), env));
+    }
+
+    /// Returns whether the group has the consumer.
+    fn send_heartbeat(&mut self, group_id: &str) -> bool {
+        let members = self.coordinator.inspect().consumer_members(group_id);
+        let epoch =
+            members.iter().find(|it| &*it.member_id == MEMBER).map(|it| it.assignment.epoch);
+        // At epoch 0 only a part of its join is written, and a client would join again.
+        let Some(epoch @ 1..) = epoch else { return false };
+        let heartbeat = consumer_heartbeat(group_id, epoch);
+        self.request(|it, id, env| it.consumer_heartbeat(id, &heartbeat, env));
+        true
     }
 
     /// Runs the outage. A later input often redoes the work that a rollback has lost, so a copy
     /// recovers directly after each rejected write.
-    pub(crate) fn survive(mut self, &(group_id, ref steps): &Outage) {
+    pub(crate) fn survive(mut self, &(group_id, metadata, ref steps): &Outage) {
+        self.metadata = metadata;
         // The simulation's own resolutions fail.
         for id in GROUPS {
             self.call(|it, env| it.resolved(id, None, env));
@@ -359,20 +431,16 @@ impl Host {
 
     /// GW-2. The heartbeats outlast the back-offs, and the minimum time between two resolutions.
     fn check_target(&mut self, group_id: &str) {
-        let member = |host: &mut Self| {
-            let members = host.coordinator.inspect().consumer_members(group_id);
-            // At epoch 0 only a part of its join is written, and a client would join again.
-            members.into_iter().find(|it| &*it.member_id == MEMBER && it.assignment.epoch > 0)
-        };
         for _ in 0..5 {
             self.run(group_id, Step::Resolve { succeeds: true });
-            let Some(member) = member(self) else { return };
-            let heartbeat = consumer_heartbeat(group_id, member.assignment.epoch);
-            self.request(|it, id, env| it.consumer_heartbeat(id, &heartbeat, env));
+            if !self.send_heartbeat(group_id) {
+                return;
+            }
             self.run(group_id, Step::Flush);
             self.run(group_id, Step::Wait(10_001));
         }
-        let target = member(self).expect("GW-2").target;
+        let members = self.coordinator.inspect().consumer_members(group_id);
+        let target = members.into_iter().find(|it| &*it.member_id == MEMBER).expect("GW-2").target;
         let target: BTreeSet<_> = target.iter().map(|it| it.topic_id).collect();
         assert_eq!(target, self.topics().into_iter().map(|(_, id)| id).collect(), "GW-2");
     }
