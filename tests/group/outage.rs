@@ -110,7 +110,7 @@ fn repeated_rejections() -> impl Strategy<Value = Vec<Step>> {
         (&[BY_NAME, Step::LeaveConsumer], &[DeleteGroup, BY_NAME, Step::JoinStreams]),
         (&[Step::JoinClassic, Wait(25_000)], &[Wait(25_000), DeleteGroup, BY_NAME]),
         (RESOLVING, &[STAGE, CreateTopic, RESOLVE]),
-        (RESOLVING, &[RESOLVE, Heartbeat, Step::Resolve { succeeds: false }, STAGE]),
+        (RESOLVING, &[RESOLVE, Step::LeaveConsumer, Heartbeat, Step::Resolve { succeeds: false }]),
     ];
     select(STATES_AND_INPUTS).prop_flat_map(|(state, inputs)| {
         let timers = vec(select(&[Expire, Expire, Wait(10_001)]), 0..4);

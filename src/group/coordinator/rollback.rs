@@ -74,11 +74,13 @@ impl HeapSize for Undo {
 
 /// A summary of the changes that a rejected write made to one group.
 #[derive(Clone, Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent flags")]
 struct UndoSummary {
     records: usize,
     /// The write created, replaced or removed the whole group.
     is_whole_group: bool,
     has_target_assignment: bool,
+    changes_regex: bool,
     resolves_regex: bool,
     members: Vec<MemberKey>,
 }
@@ -164,6 +166,7 @@ impl GroupCoordinator {
                     if let UndoEntry::Group(ConsumerRecord::Regex(regex, _)) = &undo.entry {
                         let group = self.groups.kind(undo.group).and_then(Consumer::downcast);
                         let regex = group.and_then(|group| group.regex_entry(regex));
+                        summary.changes_regex = true;
                         // A regex without a resolution means that the record was a tombstone.
                         summary.resolves_regex |= regex.is_some_and(|it| it.resolution.is_some());
                     }
@@ -177,6 +180,10 @@ impl GroupCoordinator {
     fn back_off(&mut self, key: GroupKey, undo: &UndoSummary, is_oversized: bool, now: Monotonic) {
         let Some(Group { id, backoff, .. }) = self.groups.get_mut(key) else { return };
         let group = &**id;
+        if undo.changes_regex {
+            // A later tombstone or downgrade may hide that a resolution is rolled back too.
+            backoff.resolved_topics = 0;
+        }
         if undo.resolves_regex {
             warn!(group, "the log has refused the topics of regular expressions");
             backoff.resolution_failed(now);

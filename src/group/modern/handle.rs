@@ -158,7 +158,7 @@ pub(in crate::group) struct Backoff {
     /// The deadline for regex resolution.
     resolution: Option<Monotonic>,
     /// How many created topics the host had reported when the last resolution began. 0 if that
-    /// has failed.
+    /// has failed, or may have been rolled back.
     pub(in crate::group) resolved_topics: u64,
 }
 
