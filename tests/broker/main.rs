@@ -38,6 +38,7 @@ mod idempotent_producer;
 mod internal_topics;
 mod log;
 mod peer_errors;
+#[allow(clippy::std_instead_of_alloc, reason = "shared")]
 #[path = "../support/recorded_groups.rs"]
 mod recorded_groups;
 #[cfg(feature = "wire")]

@@ -164,6 +164,9 @@ fn mixed_steps() -> impl Strategy<Value = Vec<Step>> {
     })
 }
 
+/// The group, its regexes, and the image and the time of the request.
+type Resolution = (Box<str>, Vec<Box<str>>, ClusterImage, Timestamp);
+
 /// A coordinator that has finished its load, with all that its host keeps.
 #[derive(Clone)]
 pub(crate) struct Host {
@@ -176,8 +179,7 @@ pub(crate) struct Host {
     /// The keys whose last record outside of a transaction is no tombstone.
     live_keys: BTreeSet<Vec<u8>>,
     metadata: MetadataHost,
-    /// The group, its regexes, and the image and the time of the request.
-    resolutions: Vec<(Box<str>, Vec<Box<str>>, ClusterImage, Timestamp)>,
+    resolutions: Vec<Resolution>,
     created_topics: usize,
     open_requests: BTreeSet<RequestId>,
     last_request: u64,

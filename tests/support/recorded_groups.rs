@@ -8,7 +8,6 @@ use kafka_coordination::topology::{Belief, Groups, Life, StreamsGroup, TopologyE
 use kafka_coordination::{RequestId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Each has an open transaction now and then.
 pub(crate) const PRODUCER_IDS: [i64; 2] = [1, 2];
 /// A group has at most one offset, of partition 0 of this topic.
 const TOPIC: &str = "other";
@@ -37,7 +36,6 @@ impl Group {
 pub(crate) struct RecordedGroups(BTreeMap<String, Group>);
 
 impl RecordedGroups {
-    /// The groups after one more batch.
     pub(crate) fn after<'a>(
         &self,
         kind: GroupWriteKind,

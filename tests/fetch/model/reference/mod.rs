@@ -445,7 +445,8 @@ impl Model {
             return None;
         }
         let (shard_index, victim) = if self.is_within_limits(requested.principal, size) {
-            let index = self.only_shard.map_or(self.round_robin_shard(), |shard| shard as usize);
+            let round_robin = self.round_robin_shard();
+            let index = self.only_shard.map_or(round_robin, |shard| shard as usize);
             self.next_shard = self.next_shard.wrapping_add(1);
             let is_privileged = requested.fetcher == FetcherKind::Follower;
             (index, self.shards[index].try_evict(is_privileged, size as i64, now).ok()?)
