@@ -180,8 +180,8 @@ impl GroupCoordinator {
     fn back_off(&mut self, key: GroupKey, undo: &UndoSummary, is_oversized: bool, now: Monotonic) {
         let Some(Group { id, backoff, .. }) = self.groups.get_mut(key) else { return };
         let group = &**id;
-        if undo.changes_regex {
-            // A later tombstone or downgrade may hide that a resolution is rolled back too.
+        if undo.changes_regex || undo.is_whole_group {
+            // While the regex or the group was gone, the result of a resolution may have been lost.
             backoff.resolved_topics = 0;
         }
         if undo.resolves_regex {
