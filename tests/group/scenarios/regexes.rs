@@ -1,12 +1,14 @@
 //! A member's regex changes to one that matches fewer topics, and resolutions that are out of date.
 
+use super::classic_client::call_without_appending;
 use super::host::{GROUP, Host, REQUEST, join_heartbeat};
 use super::requests::error_code;
 use kafka_coordination::group::{
     ConsumerGroupState, ConsumerHeartbeat, GroupConfig, GroupOutput, ResolvedExpressions,
     TopicExpression,
 };
-use kafka_coordination::{ErrorCode, Timestamp};
+use kafka_coordination::metadata::ImageChanges;
+use kafka_coordination::{ErrorCode, Timestamp, TopicId};
 
 /// A member joins with a regex, and owns nothing.
 fn subscribe(host: &mut Host, member_id: &str, topics: &[&str], pattern: &str) {
@@ -144,4 +146,27 @@ fn a_loaded_regex_without_subscribers_is_neither_resolved_nor_taken_as_valid() {
     host.log.clear();
     resolve(&mut host);
     assert!(!host.log.iter().any(|(key, _)| key.ends_with(b"a.*")));
+}
+
+/// The image's offset stays, so only the count of created topics makes a resolution due.
+#[test]
+fn a_resolution_that_ends_during_a_rejected_downgrade_is_repeated() {
+    let mut host = Host::new(GroupConfig::default());
+    subscribe(&mut host, "m", &[], "a.*");
+    resolve(&mut host);
+    let created = ImageChanges::new([("a", None, Some(TopicId::from_u128(1)))], &[]);
+    host.call(|groups, env| groups.image_changed(&created, env));
+    host.advance(10_001);
+    subscribe(&mut host, "m", &[], "a.*");
+    assert_eq!(host.regex_resolutions, 2);
+
+    host.join("classic", &["b"], &[]);
+    let leave = ConsumerHeartbeat { member_epoch: -1, ..join_heartbeat("m", &[]) };
+    let downgrade =
+        call_without_appending(&mut host, |it, env| it.consumer_heartbeat(REQUEST, &leave, env));
+    assert!(host.coordinator.inspect().classic().next().is_some());
+    resolve(&mut host);
+    host.call(|groups, env| groups.appended(downgrade, Err(ErrorCode::NotEnoughReplicas), env));
+    subscribe(&mut host, "m", &[], "a.*");
+    assert_eq!(host.regex_resolutions, 3);
 }
