@@ -8,8 +8,8 @@
 //! `codecs` it rejects compressed batches. Add a `tracing` subscriber to your copy, for the broker's log.
 //!
 //! It takes 10,000 connections, or 32 fewer than `ulimit -n` leaves. A further one replaces an idle one, or
-//! is closed. It writes its file under the lock, so a slow disk delays all clients, and writes could not share
-//! a sync. For slow storage, execute its requests outside the lock, as `diskless` does.
+//! is closed. It writes its file under the lock, so a slow disk delays all clients. If you add a sync, writes do not
+//! share it. For slow storage, execute its requests outside the lock, as `diskless` does.
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 

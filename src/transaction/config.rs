@@ -117,8 +117,8 @@ impl TransactionConfig {
     /// [the bytes](Self::with_bytes_max) be the only limit.
     ///
     /// By default, a sink of Flink takes a new id for each subtask and checkpoint. With a checkpoint every
-    /// ten seconds, 17 subtasks reach the default before their first ids expire. The job then restarts
-    /// until there is room.
+    /// ten seconds, 17 subtasks fill a single coordinator before their first ids expire. The job then
+    /// restarts until there is room.
     ///
     /// Deviation: a new transactional id beyond the limit is rejected with `POLICY_VIOLATION`.
     /// Kafka has no limit. From three quarters of the limit on, new ids cause a `WARN` event, at most once

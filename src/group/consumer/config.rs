@@ -24,7 +24,7 @@ type ConsumerAssignor = NamedAssignor<SharedAssignor>;
 ///
 /// User data in an assignment prevents an upgrade, as in Kafka. librdkafka's `cooperative-sticky`
 /// leaves such data, so change those members to `range` first. The new consumer reports only that
-/// the group does not exist. The coordinator logs the cause of each refused upgrade as a warning, at
+/// the group does not exist. The coordinator logs the cause of a refused upgrade as a warning, at
 /// most once in ten seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the values of Kafka's config")]

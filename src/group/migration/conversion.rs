@@ -75,8 +75,8 @@ impl Upgrade {
     ///
     /// # Errors
     /// `NoGroup`, if the policy, the size or the members of the group do not permit an upgrade.
-    /// `report_refusal` gets the cause. `Unavailable`, until the members of a group that was loaded right after a downgrade have
-    /// rejoined.
+    /// `report_refusal` gets the cause. `Unavailable`, until the members of a group that was loaded
+    /// right after a downgrade have rejoined.
     pub(in crate::group) fn new(
         classic: &ClassicGroup,
         backoff: &Backoff,

@@ -20,8 +20,8 @@ use crate::time::Timestamp;
 /// The group epoch and the assignment epoch until a record sets them.
 pub(in crate::group) const FIRST_EPOCH: i32 = 1;
 
-/// The assignment time of an empty group is this long before the group became empty, so that no
-/// coordinator delays the next assignment by its assignment interval. It is part of the stored format.
+/// The assignment time of an empty group is this long before the group became empty, so that an
+/// assignment interval up to this long does not delay the next assignment. It is part of the stored format.
 pub(super) const EMPTY_TIME_LEAD_MS: i64 = 60_000;
 
 /// A change to a group: the value of one of its records, or that record's tombstone.
