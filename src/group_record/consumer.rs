@@ -155,8 +155,8 @@ pub struct ConsumerGroupTargetAssignmentMetadataValue {
     /// The assignment epoch: the group epoch that the target assignment was computed for.
     pub epoch: i32,
     /// When the assignment was computed. Zero if the field is absent, as in records from brokers
-    /// before Kafka 4.3. For an empty consumer or streams group this crate writes the time one minute
-    /// before the group became empty.
+    /// before Kafka 4.3. For an empty consumer group this crate writes the time one minute before
+    /// the group became empty.
     pub time: Timestamp,
 }
 
