@@ -326,11 +326,12 @@ impl GroupCoordinator {
 
     /// Registers the groups that have become empty for offset expiration.
     pub(super) fn schedule_empty_groups(&mut self, env: &GroupEnv<'_>) {
+        let has_all_records = self.stats.skipped_records == 0;
         while let Some(key) = self.emptied_groups.pop() {
             let Some(group) = self.groups.get_mut(key) else { continue };
             match &mut group.kind {
-                Kind::Consumer(group) => group.start_retention(env.time),
-                Kind::Streams(group) => group.start_retention(env.time),
+                Kind::Consumer(group) => group.start_retention(env.time, has_all_records),
+                Kind::Streams(group) => group.start_retention(env.time, has_all_records),
                 _ => {}
             }
             with_view(Some(&group.kind), "", None, |view| {

@@ -250,11 +250,13 @@ impl<K: GroupType> ModernGroup<K> {
         self.assignment_time
     }
 
-    /// Sets `empty_since` for a group that may have become empty, or was loaded or restored.
-    pub(in crate::group) fn start_retention(&mut self, time: Timestamp) {
+    /// Sets `empty_since` for a group that may have become empty, or was loaded or restored. After
+    /// a load that has skipped records, a group may only seem empty, so its stored time is not used.
+    pub(in crate::group) fn start_retention(&mut self, time: Timestamp, has_all_records: bool) {
         // Kafka 4.4 stores 0. Kafka 4.3 leaves the record of the last assignment, whose time may be
         // long before the last member left. That leave has raised only the group epoch.
-        let is_stored = self.is_empty()
+        let is_stored = has_all_records
+            && self.is_empty()
             && self.assignment_time > Timestamp::default()
             && self.assignment_epoch == self.epoch();
         let stored = self.assignment_time.saturating_add(EMPTY_TIME_LEAD_MS);

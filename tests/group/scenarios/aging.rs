@@ -426,6 +426,26 @@ fn a_group_that_kafka_has_emptied_has_the_retention_from_its_load() {
 }
 
 #[test]
+fn a_group_whose_members_cannot_be_read_has_the_retention_from_its_load() {
+    let mut host = Host::new(config());
+    let mut member = Member::join(&mut host, Kind::Consumer, GROUP).unwrap();
+    assert_eq!(member.commit(&mut host), ErrorCode::None);
+    for _ in 0..RETENTION {
+        host.advance_hours(1);
+        member.heartbeat(&mut host).unwrap();
+    }
+    for (key, value) in &mut host.log {
+        if key.ends_with(member.id.as_bytes()) {
+            *value = Some(Vec::new());
+        }
+    }
+    assert!(host.reload() > 0);
+    assert_eq!(host.group().members.len(), 0);
+    host.advance_hours(RETENTION - 1);
+    assert!(host.coordinator.has_offsets(GROUP));
+}
+
+#[test]
 fn the_first_member_of_an_empty_group_does_not_wait_for_the_assignment_interval() {
     let mut host = emptied(Kind::Consumer);
     host.replay(config().with_consumer_assignment_interval_ms(15_000, (0, 15_000)));
