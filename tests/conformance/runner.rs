@@ -69,7 +69,7 @@ impl fmt::Display for ScenarioCounts {
 const EXTRA_VECTORS_ENV_VAR: &str = "CONFORMANCE_VECTORS";
 
 /// The repository's own vectors.
-const GOLDEN_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden");
+pub(crate) const GOLDEN_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden");
 
 /// The maximum number of failures that are printed.
 const MAX_REPORTED_FAILURES: usize = 20;

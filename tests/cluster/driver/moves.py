@@ -76,9 +76,11 @@ def coordinators(report: Report, cluster: Cluster) -> None:
             "it commits there", wait("it is visible", lambda count=written: len(load.read("pending")) == count)
         )
 
+    # The members leave an example broker. Their commits show that they have found it.
+    cluster.move_leadership(first, "__consumer_offsets")
+    cluster.await_progress(*clients)
     count = stop_producer(report, cluster, "producer", "input")
     check_records(report, cluster, "copied", count)
-    cluster.move_leadership(first, "__consumer_offsets")
     for name in members:
         wait(f"{name} has read everything", lambda name=name: load.done(name) >= count)
         report.check(f"the {name} group has read each record once", int(load("stop", name)["done"]) == count)
