@@ -55,11 +55,10 @@ pub(crate) fn send(nodes: &[Address], command: &[u8]) -> Result<Bytes> {
 
 pub(crate) fn describe(nodes: &[Address]) -> Result<Bytes> {
     at_leader(nodes, |connection| {
-        let text = connection.exchange(DESCRIBE, Instant::now() + RESPONSE_TIMEOUT)?;
-        Ok(if text.is_empty() {
-            Attempt::Retry("it does not lead".into())
-        } else {
-            Attempt::Done(text)
+        Ok(match connection.exchange(DESCRIBE, Instant::now() + RESPONSE_TIMEOUT) {
+            Ok(text) if text.is_empty() => Attempt::Retry("it does not lead".into()),
+            Ok(text) => Attempt::Done(text),
+            Err(error) => Attempt::Retry(error.to_string()),
         })
     })
 }

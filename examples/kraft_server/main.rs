@@ -71,7 +71,7 @@ fn execute(arguments: &[&str]) -> Result<()> {
         }
         ["run", directory, nodes, ref settings @ ..] => {
             let (settings, nodes) = (parse_settings(settings)?, parse_nodes(nodes)?);
-            server::run(Host::start(settings, &nodes, open(directory)?, random, &clock)?, clock)
+            server::run(|| Host::start(settings, &nodes, open(directory)?, random, &clock), clock)
         }
         ["send", nodes, ref words @ ..] => {
             let response = client::send(&parse_nodes(nodes)?, words.join(" ").as_bytes())?;

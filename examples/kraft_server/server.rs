@@ -52,16 +52,20 @@ pub(crate) struct Server<D> {
     leader_deadline: Instant,
 }
 
-/// Returns only if the disk or the replica fails. `clock` is the one that has started the host.
-pub(crate) fn run(host: Host<impl Disk, SeededRandom>, clock: SystemClock) -> Result<()> {
+/// Returns only if the disk or the replica fails. `start` must start the host with this `clock`.
+pub(crate) fn run<D: Disk>(
+    start: impl FnOnce() -> Result<Host<D, SeededRandom>>,
+    clock: SystemClock,
+) -> Result<()> {
+    let (turn, turns) = mpsc::sync_channel(1);
+    thread::spawn(move || warn_without_turns(&turns));
+    let host = start()?;
     let node = host.disk.identity()?.ok_or("the disk is not formatted")?.node;
     let listener = TcpListener::bind((node.host(), node.port()));
     let listener = listener.map_err(|error| format!("{node} cannot listen: {error}"))?;
     let (events, inbox) = mpsc::sync_channel(MAX_CONNECTIONS);
     let mut server = Server::new(host, clock, events.clone());
     thread::spawn(move || accept(&listener, events));
-    let (turn, turns) = mpsc::sync_channel(1);
-    thread::spawn(move || warn_without_turns(&turns));
     loop {
         server.turn(&inbox)?;
         let _is_full = turn.try_send(());

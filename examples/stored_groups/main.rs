@@ -69,12 +69,14 @@ fn warn_without_turns(turns: &Receiver<()>) {
     loop {
         thread::sleep(WARNING_INTERVAL);
         if turns.try_recv().is_err() {
-            tracing::warn!("the broker is stuck: a write of the topics may hang");
+            tracing::warn!("the broker is stuck: its start, or a write of the topics, may hang");
         }
     }
 }
 
 fn run(directory: &Path, port: u16) -> Result<(), Box<dyn Error>> {
+    let (turn, turns) = mpsc::sync_channel(1);
+    thread::spawn(move || warn_without_turns(&turns));
     let in_file = |name| move |error| format!("{}: {error}", directory.join(name).display());
     let open = |name| SystemDisk::open(directory, name).map_err(in_file(name));
     let (groups_disk, topics_disk) = (open("groups")?, open("topics")?);
@@ -108,8 +110,6 @@ fn run(directory: &Path, port: u16) -> Result<(), Box<dyn Error>> {
     thread::spawn(move || server::accept(&listener, sender));
     _ = writeln!(io::stdout(), "listening on {address}");
 
-    let (turn, turns) = mpsc::sync_channel(1);
-    thread::spawn(move || warn_without_turns(&turns));
     loop {
         _ = turn.try_send(());
         let timeout = host.handle_timeouts().unwrap_or(Duration::MAX);
