@@ -94,7 +94,7 @@ impl Run {
         self.log.states.producer_count() >= self.producers_max
     }
 
-    /// Takes back the promises to the producers that the limit has evicted.
+    /// Revokes the promises to the producers that the limit has evicted.
     fn release_evicted(&mut self) {
         for (id, producer) in &mut self.producers {
             if self.log.states.producer(*id).is_none() {
