@@ -10,13 +10,16 @@ use kafka_coordination::group::protocol::{
     Assignment, Subscription, TopicPartitions, subscribed_topics,
 };
 use kafka_coordination::group::{ClassicGroupState, InspectedClassicGroup, InspectedClassicMember};
-use kafka_coordination::group_record::List;
+use kafka_coordination::group_record::{GroupRecord, List};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The rule for a sweep in which Kafka deletes an offset of an empty classic group, less than one
 /// retention after its commit.
 pub(crate) const FRESH_COMMIT: &str = "fresh_commit_to_empty_classic_group";
+
+/// The rule for a heartbeat that replaces a static member, and leaves one of its settings out.
+pub(crate) const INHERITED_SETTING: &str = "static_member_inherits_setting";
 
 impl Driver {
     /// Returns the name of the deviation that may affect the last of `steps`. Call it before
@@ -108,6 +111,32 @@ fn is_revoking(member: &InspectedClassicMember<'_>) -> bool {
     let owned = Subscription::decode(member.subscription).map(|it| partitions(it.owned));
     let assigned = Assignment::decode(member.assignment).map(|it| partitions(it.partitions));
     !owned.unwrap_or_default().is_subset(&assigned.unwrap_or_default())
+}
+
+/// Whether Kafka's records for this `ConsumerGroupHeartbeat` replace a member by one with a setting
+/// that the request does not have.
+pub(crate) fn inherits_setting(request: &Value, expect: &Value) -> bool {
+    let inherits = |record: &Value| {
+        let key = from_hex(record["key"].as_str()?).ok()?;
+        let value = from_hex(record["value"].as_str()?).ok()?;
+        let record = GroupRecord::decode(&key, Some(&value)).ok()?;
+        let GroupRecord::ConsumerGroupMemberMetadata { value: Some(member), .. } = record else {
+            return None;
+        };
+        let settings = [
+            ("subscribed_topic_names", !member.topics.is_empty()),
+            ("subscribed_topic_regex", member.regex.is_some_and(|regex| regex != "")),
+            ("server_assignor", member.assignor.is_some()),
+            ("rack_id", member.rack_id.is_some()),
+        ];
+        Some(settings.iter().any(|&(field, is_set)| is_set && request[field].is_null()))
+    };
+    let deletes_member = |record: &Value| {
+        record["value"].is_null() && record["key"].as_str().is_some_and(|it| it.starts_with("0005"))
+    };
+    let records = array_items(&expect["records"]).chain(array_items(&expect["refused_records"]));
+    request["member_epoch"] == 0
+        && records.skip_while(|it| !deletes_member(it)).find_map(inherits) == Some(true)
 }
 
 pub(crate) fn is_static_rejoin(step: &Value) -> bool {

@@ -69,8 +69,10 @@ impl ConsumerGroupMut<'_> {
         let member_id = new_member_id.as_deref().unwrap_or(heartbeat.member_id);
 
         let compiles = heartbeat.expression.is_none_or(|regex| regex.compiles);
+        let replaces = matches!(requester, Requester::Replaces(_));
         let update =
             self.update_metadata(request, requester, member_id, compiles, |before| match before {
+                Some(before) if replaces => before.restarted(heartbeat),
                 Some(before) => before.updated(heartbeat),
                 None => MemberMetadata::initial().updated(heartbeat),
             })?;
@@ -390,6 +392,16 @@ impl MemberMetadata {
             .chain(self.topics.iter().map(TopicName::as_str))
             .chain(protocols.map(|protocol| &*protocol.name))
             .all(|string| string.len() <= MAX_STRING_LEN)
+    }
+
+    /// The metadata after a new process has replaced this static member; `None` if it is unchanged.
+    ///
+    /// Deviation: the new process inherits no subscription, assignor or rack that it leaves out. In
+    /// Kafka it keeps the old regex, and with it partitions that it does not read.
+    fn restarted(&self, heartbeat: &ConsumerHeartbeat<'_>) -> Option<Self> {
+        // A stored null stays null, since an empty regex would count as a change.
+        let regex = self.regex.as_ref().map(|_| Box::default());
+        Self { regex, ..Self::initial() }.updated(heartbeat).filter(|new| new != self)
     }
 
     /// The metadata after this request; `None` if it is unchanged.

@@ -12,7 +12,8 @@ use crate::group::shared_list::SharedList;
 use crate::topic::TopicIdPartition;
 
 /// `ConsumerGroupHeartbeat`, the only membership request of the consumer protocol. `None` is null,
-/// which means unchanged since the last heartbeat.
+/// which means unchanged since the last heartbeat. In a join that replaces a static member, it
+/// means that the member has no such setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the request")]
 #[doc(alias = "ConsumerGroupHeartbeatRequest")]

@@ -3,10 +3,11 @@
 
 use super::Replay;
 use crate::fields::{Fields, check_eq};
-use crate::group_deviations::array_items;
+use crate::group_deviations::{INHERITED_SETTING, array_items, expected, inherits_setting};
 use crate::pins;
 use serde_json::Value;
 
+const UNKNOWN_SERVER_ERROR: i16 = -1;
 const UNRELEASED_INSTANCE_ID: i16 = 111;
 
 impl Replay {
@@ -45,9 +46,25 @@ impl Replay {
         Ok(())
     }
 
+    /// Whether Kafka fails to replace a static member, as it does if that member has chosen an
+    /// assignor that fails. No record then shows what the request has inherited.
+    fn is_failed_replacement(&self, step: &Value) -> bool {
+        let request = &step["request"];
+        let group = request["group_id"].as_str().and_then(|id| self.groups.get(id));
+        let members = group.and_then(|group| group["members"].as_object());
+        request["member_epoch"] == 0
+            && expected(step)["response"]["error"] == UNKNOWN_SERVER_ERROR
+            && members.into_iter().flatten().any(|(_, member)| {
+                member["instance_id"] == request["instance_id"] && member["member_epoch"] == -2
+            })
+    }
+
     /// Returns the name of the deviation (an intended difference from Kafka) that may affect a
     /// step. Call it before running the step.
     pub(super) fn possible_deviation(&self, step: &Value) -> Option<&'static str> {
+        if inherits_setting(&step["request"], expected(step)) || self.is_failed_replacement(step) {
+            return Some(INHERITED_SETTING);
+        }
         let group = self.groups.get(step["group_id"].as_str()?)?;
         let members = group["members"].as_object()?;
         let target_has_unsubscribed_topic = |member: &Value| {

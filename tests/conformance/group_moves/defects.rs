@@ -9,7 +9,9 @@
 //! and `sweep` is the periodic expiration of offsets and empty groups.
 
 use super::kafka::KafkaState;
-use crate::group_deviations::{array_items, is_static_rejoin, uncommitted};
+use crate::group_deviations::{
+    INHERITED_SETTING, array_items, inherits_setting, is_static_rejoin, uncommitted,
+};
 use serde_json::Value;
 
 /// A step as Kafka has executed it.
@@ -87,6 +89,7 @@ impl<'a> Step<'a> {
                 joins && was_downgraded && group["state"] == "PreparingRebalance",
             ),
             ("generation_before_downgrade_commits", self.follows_uncommitted_downgrade()),
+            (INHERITED_SETTING, joins_as_static && inherits_setting(step, &step["expect"])),
         ];
         rules.into_iter().find_map(|(rule, applies)| applies.then_some(rule))
     }

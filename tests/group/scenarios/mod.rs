@@ -24,6 +24,7 @@ mod racks;
 mod regexes;
 mod requests;
 mod static_members;
+mod static_restarts;
 mod stats;
 mod timers;
 mod topics;

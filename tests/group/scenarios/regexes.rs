@@ -19,7 +19,7 @@ fn subscribe(host: &mut Host, member_id: &str, topics: &[&str], pattern: &str) {
     });
 }
 
-fn resolve(host: &mut Host) {
+pub(super) fn resolve(host: &mut Host) {
     host.call(|groups, env| {
         let topics = &[("a.*", &["a"][..]), ("nothing.*", &[])];
         let resolved = ResolvedExpressions { image_offset: 1, started: env.time, topics };
