@@ -64,6 +64,11 @@ impl GroupCoordinator {
     /// `JoinGroup`: a client becomes a member, or joins the next generation of its group. The
     /// response is sent when all members have joined, or the join phase times out.
     ///
+    /// After a load, a classic group knows only its selected assignment strategy until its members
+    /// join again, as in Kafka. A new member that does not list that one gets the fatal
+    /// `INCONSISTENT_GROUP_PROTOCOL`. So to change the strategy, put the new one first in each
+    /// member's list, and remove the old one once the group uses the new one.
+    ///
     /// O(protocols of the request). O(protocols of all members) for the last member to join, and
     /// for a static member's rejoin of a stable group, which writes the whole group.
     pub fn join(&mut self, request: RequestId, join: &JoinGroup<'_>, env: &mut GroupEnv<'_>) {

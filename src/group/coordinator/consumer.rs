@@ -34,6 +34,11 @@ impl GroupCoordinator {
     /// The host must first check that the protocol is enabled (else `UNSUPPORTED_VERSION`), and
     /// that the client may read the group and describe the topics that it names.
     ///
+    /// A group without committed offsets is deleted at the first retention check after its last
+    /// session has ended. A member that was paused or cut off until then gets `GROUP_ID_NOT_FOUND`,
+    /// as in Kafka. Clients do not recover from that, so the application has to create a new
+    /// consumer. One committed offset keeps the group for the retention.
+    ///
     /// A heartbeat that changes nothing looks up the group and the member, compares the fields that
     /// are present, and allocates nothing. A change of the group's subscription costs a new target
     /// assignment: O(members and partitions), plus the assignor's cost.
