@@ -125,7 +125,7 @@ pub(crate) fn inherits_setting(request: &Value, expect: &Value) -> bool {
         };
         let settings = [
             ("subscribed_topic_names", !member.topics.is_empty()),
-            ("subscribed_topic_regex", member.regex.is_some_and(|regex| regex != "")),
+            ("subscribed_topic_regex", member.regex.is_some_and(|regex| !regex.is_empty())),
             ("server_assignor", member.assignor.is_some()),
             ("rack_id", member.rack_id.is_some()),
         ];
