@@ -1,14 +1,13 @@
 //! A broker that keeps everything in memory behind one lock, with a thread per connection and the
 //! message types of `kafka-protocol`.
 //!
-//! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest does
-//! not use the crate.
+//! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest takes
+//! from the crate only its versions of `bytes` and `kafka-protocol`.
 //!
 //! `cargo run --example memory --features wire -- PORT [PORT THAT CLIENTS ARE SENT TO]`
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 
-use bytes::{Bytes, BytesMut};
 // [
 use kafka_coordination::fetch::{FetchCache, PartitionRead};
 use kafka_coordination::producer::{
@@ -18,16 +17,20 @@ use kafka_coordination::wire::fetch::{FetchSender, ResponseBuilder, with_request
 use kafka_coordination::wire::{Preamble, decode_request, encode_response};
 use kafka_coordination::{Clock, ErrorCode, SeededRandom, SystemClock, TopicId, TopicName};
 // ]
-use kafka_protocol::messages::api_versions_response::ApiVersion;
-use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::list_offsets_response::{
+
+use kafka_coordination::wire::bytes::{Bytes, BytesMut};
+use kafka_coordination::wire::kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_coordination::wire::kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_coordination::wire::kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
-use kafka_protocol::messages::metadata_response::{
+use kafka_coordination::wire::kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
-use kafka_protocol::messages::{
+use kafka_coordination::wire::kafka_protocol::messages::produce_response::{
+    PartitionProduceResponse, TopicProduceResponse,
+};
+use kafka_coordination::wire::kafka_protocol::messages::{
     ApiVersionsResponse, FetchRequest, FetchResponse, InitProducerIdResponse, ListOffsetsRequest,
     ListOffsetsResponse, MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse,
     RequestKind, ResponseKind,
@@ -362,11 +365,14 @@ fn name(topic: &str) -> TopicName {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-    use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+    use kafka_coordination::wire::kafka_protocol::messages;
+    use kafka_coordination::wire::kafka_protocol::messages::fetch_request::{
+        FetchPartition, FetchTopic,
+    };
+    use kafka_coordination::wire::kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 
     fn create(broker: &mut Broker, topic: &'static str) -> Option<TopicId> {
-        let topic = kafka_protocol::messages::TopicName(topic.into());
+        let topic = messages::TopicName(topic.into());
         let topics = vec![MetadataRequestTopic::default().with_name(Some(topic))];
         let response = broker.metadata(&MetadataRequest::default().with_topics(Some(topics)));
         response.topics.first().map(|it| it.topic_id.into())

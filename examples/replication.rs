@@ -4,7 +4,6 @@
 //! `cargo run --features cluster,wire --example replication`
 #![allow(clippy::std_instead_of_alloc, reason = "a program, which has the standard library")]
 
-use bytes::Bytes;
 use core::error::Error;
 use kafka_coordination::broker::{
     Checkpoint, LogStorage, LogValidator, MetadataStep, PartitionLog, Replication,
@@ -18,7 +17,11 @@ use kafka_coordination::metadata::record::{
 use kafka_coordination::metadata::{ClusterImage, ImageUpdate, MetadataLoader};
 use kafka_coordination::partition::{Acks, ReplicationConfig};
 use kafka_coordination::producer::{BatchHeader, ProducerConfig, RecordBatch, encode_records};
+use kafka_coordination::wire::bytes::Bytes;
 use kafka_coordination::wire::dispatch::{Context, FetchExchange, FetchSessions};
+use kafka_coordination::wire::kafka_protocol::messages::{
+    ApiKey, FetchRequest, FetchResponse, RequestHeader,
+};
 use kafka_coordination::wire::partition::{
     fetched_partitions, replica_fetch_request, replica_fetch_response,
 };
@@ -26,7 +29,6 @@ use kafka_coordination::{
     ErrorCode, LeaderEpochs, Monotonic, RequestId, SeededRandom, Timestamp, TopicId,
     TopicIdPartition, TopicPartition,
 };
-use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse, RequestHeader};
 use std::collections::BTreeMap;
 
 type Result<T = (), E = Box<dyn Error>> = core::result::Result<T, E>;

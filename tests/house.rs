@@ -270,6 +270,34 @@ fn doc_examples_hide_no_required_lines() {
     );
 }
 
+/// A reader's own `kafka-protocol` may have another version, whose types do not match.
+#[test]
+fn code_to_copy_imports_kafka_protocol_through_wire() {
+    let is_direct = |(_, line): &(usize, &str)| line.contains(" kafka_protocol::");
+    for (path, contents) in source_files() {
+        assert_eq!(doc_comment_lines(&contents).find(is_direct), None, "src/{}", path.display());
+    }
+    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("examples")).unwrap() {
+        let example = entry.unwrap().path();
+        let files = if example.is_file() {
+            vec![(example.clone(), fs::read_to_string(&example).unwrap())]
+        } else if example.join("Cargo.toml").exists() {
+            // A package names the version in its own manifest.
+            continue;
+        } else {
+            rust_files(&example)
+        };
+        for (path, contents) in files {
+            assert_eq!(
+                numbered_lines(&contents).find(is_direct),
+                None,
+                "{}",
+                example.join(path).display()
+            );
+        }
+    }
+}
+
 #[test]
 fn the_readme_shows_the_output_of_the_tour() {
     let readme = include_str!("../README.md").lines();

@@ -95,7 +95,7 @@ impl Preamble {
 /// # Examples
 ///
 /// ```
-/// use bytes::Bytes;
+/// use kafka_coordination::wire::bytes::Bytes;
 /// use kafka_coordination::wire::{WireError, decode_request};
 ///
 /// // ListOffsets (2) version 1, which claims 2147483647 topics.

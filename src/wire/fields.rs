@@ -13,7 +13,7 @@
 //!
 //! ```
 //! use kafka_coordination::wire::fields::TransactionVersionField;
-//! use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
+//! use kafka_coordination::wire::kafka_protocol::messages::write_txn_markers_request::*;
 //!
 //! let marker = WritableTxnMarker::default().with_transaction_version(2);
 //! assert_eq!(marker.transaction_version(), 2);

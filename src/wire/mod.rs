@@ -13,6 +13,7 @@
 //! types of `kafka-protocol` lack.
 //!
 //! The crates [`kafka_protocol`] and [`bytes`] are re-exported, at the versions that `wire` uses.
+//! The types of any `kafka-protocol` but 0.18 do not match, so import it from here.
 //!
 //! [`fetch`], [`group`], [`kraft`] and [`transaction`] convert between messages and the inputs and
 //! outputs of [`crate::fetch`], [`crate::group`], [`crate::kraft`] and [`crate::transaction`]. With

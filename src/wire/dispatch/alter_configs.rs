@@ -57,10 +57,12 @@ pub(in crate::wire) type ApplyChanges<'a> =
 /// use kafka_coordination::log::TopicConfig;
 /// use kafka_coordination::metadata::ClusterImage;
 /// use kafka_coordination::wire::dispatch::{Context, alter_configs};
-/// use kafka_protocol::messages::incremental_alter_configs_request::{
+/// use kafka_coordination::wire::kafka_protocol::messages::incremental_alter_configs_request::{
 ///     AlterConfigsResource, AlterableConfig,
 /// };
-/// use kafka_protocol::messages::{IncrementalAlterConfigsRequest, RequestHeader};
+/// use kafka_coordination::wire::kafka_protocol::messages::{
+///     IncrementalAlterConfigsRequest, RequestHeader,
+/// };
 /// use std::collections::BTreeMap;
 ///
 /// let (header, image) = (RequestHeader::default(), ClusterImage::new());

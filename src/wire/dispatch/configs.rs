@@ -46,8 +46,9 @@ const DEFAULT_CONFIG: i8 = 5;
 /// use kafka_coordination::log::TopicConfig;
 /// use kafka_coordination::metadata::ClusterImage;
 /// use kafka_coordination::wire::dispatch::{Context, describe_configs};
-/// use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-/// use kafka_protocol::messages::{DescribeConfigsRequest, RequestHeader};
+/// use kafka_coordination::wire::kafka_protocol::messages::{
+///     DescribeConfigsRequest, RequestHeader, describe_configs_request::DescribeConfigsResource,
+/// };
 ///
 /// let (header, image) = (RequestHeader::default(), ClusterImage::new());
 /// let context = Context::new(&header, [127, 0, 0, 1].into(), &image, 1, 1);

@@ -33,7 +33,7 @@ use crate::wire::str_bytes;
 /// use kafka_coordination::TopicId;
 /// use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 /// use kafka_coordination::wire::dispatch::{Context, metadata};
-/// use kafka_protocol::messages::{MetadataRequest, RequestHeader};
+/// use kafka_coordination::wire::kafka_protocol::messages::{MetadataRequest, RequestHeader};
 ///
 /// let (mut image, mut delta) = (ClusterImage::new(), ImageDelta::new(1));
 /// let orders = TopicId::from_u128(1);

@@ -14,19 +14,21 @@
 //! # Example: serving an encoded fetch request
 //!
 //! ```
-//! use bytes::{Bytes, BytesMut};
 //! use kafka_coordination::fetch::{
 //!     CacheConfig, FetchCache, FetchMetadata, FetchParams, PartitionRead, PartitionRequest,
 //! };
+//! use kafka_coordination::wire::bytes::{Bytes, BytesMut};
 //! use kafka_coordination::wire::fetch::{
 //!     FetchSender, RequestBuilder, ResponseBuilder, with_request,
+//! };
+//! use kafka_coordination::wire::kafka_protocol::messages::fetch_response::PartitionData;
+//! use kafka_coordination::wire::kafka_protocol::messages::{
+//!     FetchRequest, RequestHeader, RequestKind, ResponseKind,
 //! };
 //! use kafka_coordination::wire::{
 //!     Preamble, decode_fetch_response, decode_request, encode_request, encode_response,
 //! };
 //! use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, TopicId, TopicName};
-//! use kafka_protocol::messages::fetch_response::PartitionData;
-//! use kafka_protocol::messages::{FetchRequest, RequestHeader, RequestKind, ResponseKind};
 //! use std::error::Error;
 //!
 //! const ORDERS: TopicId = TopicId::from_u128(7);

@@ -95,7 +95,9 @@ pub(in crate::wire) fn not_found_message(
 /// use kafka_coordination::ErrorCode;
 /// use kafka_coordination::group::GroupCoordinator;
 /// use kafka_coordination::wire::group::{listed_group, with_group_filter};
-/// use kafka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
+/// use kafka_coordination::wire::kafka_protocol::messages::{
+///     ListGroupsRequest, ListGroupsResponse,
+/// };
 ///
 /// /// The response of a broker with these coordinators, loaded or not.
 /// fn list(request: &ListGroupsRequest, coordinators: &[GroupCoordinator]) -> ListGroupsResponse {

@@ -63,10 +63,12 @@ macro_rules! convert_topics {
 /// An in-flight `OffsetCommit` request.
 ///
 /// ```
+/// use kafka_coordination::RequestId;
 /// use kafka_coordination::group::{GroupCoordinator, GroupEnv};
 /// use kafka_coordination::wire::group::PendingCommit;
-/// use kafka_coordination::RequestId;
-/// use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+/// use kafka_coordination::wire::kafka_protocol::messages::{
+///     OffsetCommitRequest, OffsetCommitResponse,
+/// };
 ///
 /// /// Passes a request to the coordinator, or responds at once if no requested partition exists.
 /// fn commit(

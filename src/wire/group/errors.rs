@@ -24,8 +24,10 @@ use crate::group::{ClassicGroupError, ConsumerGroupError};
 ///
 /// ```
 /// use kafka_coordination::wire::group::error_response;
+/// use kafka_coordination::wire::kafka_protocol::messages::{
+///     HeartbeatRequest, RequestKind, ResponseKind,
+/// };
 /// use kafka_coordination::{CoordinatorError, Coordinators, ErrorCode};
-/// use kafka_protocol::messages::{HeartbeatRequest, RequestKind, ResponseKind};
 ///
 /// let mut coordinators: Coordinators<()> = Coordinators::new(50);
 /// let request = HeartbeatRequest::default();

@@ -33,7 +33,9 @@ const TOPIC_IDS_VERSION: i16 = 10;
 /// use kafka_coordination::group::offsets::{FetchOffsets, FetchedOffsets, OffsetsError};
 /// use kafka_coordination::metadata::MetadataImage;
 /// use kafka_coordination::wire::group::{PendingFetch, offset_fetch_response};
-/// use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
+/// use kafka_coordination::wire::kafka_protocol::messages::{
+///     OffsetFetchRequest, OffsetFetchResponse,
+/// };
 ///
 /// /// Fetches one group after the other. `fetch` passes a request to the group's coordinator and
 /// /// waits for its response.

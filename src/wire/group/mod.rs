@@ -64,16 +64,16 @@
 //! # Example: from request bytes to response bytes
 //!
 //! ```
-//! use bytes::{Bytes, BytesMut};
 //! use kafka_coordination::group::offsets::OffsetsAnswer;
 //! use kafka_coordination::group::{
 //!     GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse,
 //! };
 //! use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+//! use kafka_coordination::wire::bytes::{Bytes, BytesMut};
 //! use kafka_coordination::wire::group::PendingCommit;
+//! use kafka_coordination::wire::kafka_protocol::messages::{RequestKind, ResponseKind};
 //! use kafka_coordination::wire::{Preamble, decode_request, encode_response};
 //! use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp, TopicId};
-//! use kafka_protocol::messages::{RequestKind, ResponseKind};
 //! use std::collections::HashMap;
 //!
 //! // The cluster has the topic "orders" with one partition.

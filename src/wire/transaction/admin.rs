@@ -45,10 +45,12 @@ pub fn transaction_state(
 /// The filters of a `ListTransactions` request.
 ///
 /// ```
-/// use kafka_coordination::transaction::{TransactionCoordinator, TransactionError};
-/// use kafka_coordination::wire::transaction::ListFilters;
 /// use kafka_coordination::Timestamp;
-/// use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
+/// use kafka_coordination::transaction::{TransactionCoordinator, TransactionError};
+/// use kafka_coordination::wire::kafka_protocol::messages::{
+///     ListTransactionsRequest, ListTransactionsResponse,
+/// };
+/// use kafka_coordination::wire::transaction::ListFilters;
 ///
 /// /// The response of a broker that coordinates one partition of `__transaction_state`.
 /// fn list(

@@ -20,8 +20,10 @@ use crate::transaction_version::TransactionVersion;
 ///
 /// ```
 /// use kafka_coordination::broker::{Admission, AdmissionOutcome};
+/// use kafka_coordination::wire::kafka_protocol::messages::{
+///     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
+/// };
 /// use kafka_coordination::wire::transaction::AdmissionBatch;
-/// use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 ///
 /// /// Returns the outcomes for `PartitionLog::finish_admission`, in the order of `admissions`.
 /// fn admit(

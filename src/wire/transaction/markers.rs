@@ -26,8 +26,10 @@ use crate::wire::fields::TransactionVersionField as _;
 /// use kafka_coordination::transaction::{
 ///     TransactionCoordinator, TransactionEffect, TransactionEnv,
 /// };
+/// use kafka_coordination::wire::kafka_protocol::messages::{
+///     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+/// };
 /// use kafka_coordination::wire::transaction::MarkerBatch;
-/// use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 ///
 /// /// Sends the markers of one coordinator to the only other broker of the cluster.
 /// fn send_markers(

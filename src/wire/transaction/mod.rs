@@ -22,15 +22,15 @@
 //! # Example: from request bytes to response bytes
 //!
 //! ```
-//! use bytes::{Bytes, BytesMut};
 //! use kafka_coordination::transaction::{
 //!     TransactionAnswer, TransactionConfig, TransactionCoordinator, TransactionEffect,
 //!     TransactionEnv,
 //! };
+//! use kafka_coordination::wire::bytes::{Bytes, BytesMut};
+//! use kafka_coordination::wire::kafka_protocol::messages::{RequestKind, ResponseKind};
 //! use kafka_coordination::wire::transaction::{init_producer_id, init_producer_id_response};
 //! use kafka_coordination::wire::{Preamble, decode_request, encode_response};
 //! use kafka_coordination::{Monotonic, RequestId, Timestamp, TransactionVersion};
-//! use kafka_protocol::messages::{RequestKind, ResponseKind};
 //! use std::collections::HashMap;
 //!
 //! // In-flight requests, by the request id passed to the coordinator.

@@ -64,10 +64,10 @@ const ADMISSION_INDEX: usize = usize::MAX;
 /// use kafka_coordination::wire::dispatch::{
 ///     Call, Context, Exchange, ProduceOrder, ProduceOutcome, Reply,
 /// };
+/// use kafka_coordination::wire::kafka_protocol::messages::list_offsets_request::*;
+/// use kafka_coordination::wire::kafka_protocol::messages::produce_request::*;
+/// use kafka_coordination::wire::kafka_protocol::messages::{RequestHeader, TopicName};
 /// use kafka_coordination::{ErrorCode, Timestamp, TopicId, TopicPartition};
-/// use kafka_protocol::messages::list_offsets_request::*;
-/// use kafka_protocol::messages::produce_request::*;
-/// use kafka_protocol::messages::{RequestHeader, TopicName};
 ///
 /// /// Runs a call on a broker with one partition.
 /// fn run(call: Call, log: &mut PartitionLog, stored: &mut Vec<Vec<u8>>, now: Timestamp) -> Reply {

@@ -45,9 +45,13 @@ use crate::wire::fields::{AcquireModeField as _, RenewAckField as _};
 /// use kafka_coordination::producer::{BatchHeader, encode_records};
 /// use kafka_coordination::wire::bytes::Bytes;
 /// use kafka_coordination::wire::dispatch::*;
+/// use kafka_coordination::wire::kafka_protocol::messages::share_fetch_request::{
+///     FetchPartition, FetchTopic,
+/// };
+/// use kafka_coordination::wire::kafka_protocol::messages::{
+///     GroupId, RequestHeader, ResponseKind, ShareFetchRequest,
+/// };
 /// use kafka_coordination::*;
-/// use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
-/// use kafka_protocol::messages::{GroupId, RequestHeader, ResponseKind, ShareFetchRequest};
 ///
 /// /// A broker that leads every partition, and whose groups read from the start.
 /// struct Env(ManualClock);
