@@ -7,7 +7,7 @@ use kafka_coordination::wire::bytes::{Bytes, BytesMut};
 use kafka_coordination::wire::kafka_protocol::messages::ApiKey;
 use kafka_coordination::wire::standalone::{Broker, CallError, ConnectionId, Output};
 use kafka_coordination::wire::{Preamble, decode_fetch_response, encode_response};
-use std::io::{Read as _, Write as _};
+use std::io::{self, ErrorKind, Read, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
@@ -17,6 +17,8 @@ use std::time::Duration;
 const MAX_REQUEST_BYTES: u32 = 100 << 20;
 /// The pause after an error of `accept` or `connect`, such as a lack of file descriptors.
 const BACKOFF: Duration = Duration::from_millis(10);
+/// On Windows, a thread that reads notices within this time that its socket was shut down.
+const SHUTDOWN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Dropping any clone closes the connection, and wakes the thread that reads or writes it.
 #[derive(Clone)]
@@ -26,6 +28,18 @@ impl Drop for Socket {
     fn drop(&mut self) {
         // This fails if it is closed already.
         let _ = self.0.shutdown(Shutdown::Both);
+    }
+}
+
+impl Read for &Socket {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        // On Windows, `shutdown` does not wake a read. One that times out may lose bytes, so a peek waits.
+        if cfg!(windows) {
+            self.0.set_read_timeout(Some(SHUTDOWN_CHECK_INTERVAL))?;
+            while self.0.peek(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::TimedOut) {}
+            self.0.set_read_timeout(None)?;
+        }
+        (&*self.0).read(buffer)
     }
 }
 
@@ -159,7 +173,7 @@ impl Connection<'_> {
     }
 
     fn read_frame(&self) -> Option<Bytes> {
-        let mut socket = &*self.socket.0;
+        let mut socket = &self.socket;
         let mut length = [0; 4];
         socket.read_exact(&mut length).ok()?;
         let length = Some(u32::from_be_bytes(length)).filter(|it| *it <= MAX_REQUEST_BYTES)?;

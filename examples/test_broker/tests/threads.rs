@@ -1,5 +1,5 @@
 //! This test counts the threads and files of its process, so it is the only one in its program.
-#![cfg(target_os = "linux")]
+//! Only Linux lists them. Other systems check that the drop returns and closes each connection.
 #![allow(
     clippy::indexing_slicing,
     clippy::panic,
@@ -18,9 +18,9 @@ use kafka_coordination_test_broker::kafka_protocol::messages::{
     fetch_request::{FetchPartition, FetchTopic},
 };
 use kafka_coordination_test_broker::{ApiKey, Fault, TestBroker};
-use std::fs;
 use std::io::Write as _;
 use std::time::Duration;
+use std::{fs, thread};
 
 /// Linux lists a thread for a moment after it is joined, with the flag `PF_EXITING`.
 fn threads() -> usize {
@@ -37,7 +37,7 @@ fn files() -> usize {
 
 #[test]
 fn a_drop_leaves_no_thread_and_no_socket() {
-    let before = (threads(), files());
+    let before = cfg!(target_os = "linux").then(|| (threads(), files()));
     let mut broker = TestBroker::start();
     let second = broker.add_listener("127.0.0.1:0", ("127.0.0.1", 0));
     broker.create_topic("orders", 1);
@@ -56,10 +56,22 @@ fn a_drop_leaves_no_thread_and_no_socket() {
     let fetch = FetchRequest::default().with_min_bytes(1).with_max_wait_ms(i32::MAX);
     fetching.send(11, &fetch.with_topics(vec![topic]));
     wait_until(|| [ApiKey::Metadata, ApiKey::Fetch].map(|it| broker.request_count(it)) == [3, 1]);
-    // The timer, two listeners and four connections.
-    assert_eq!(threads(), before.0 + 7);
+    if let Some(before) = before {
+        // The timer, two listeners and four connections.
+        assert_eq!(threads(), before.0 + 7);
+    }
 
-    drop(broker);
-    // The four clients still have their sockets.
-    assert_eq!((threads(), files()), (before.0, before.1 + 4));
+    // A drop that hangs has to fail the test, so it gets a thread.
+    let dropping = thread::spawn(move || {
+        drop(broker);
+        if let Some(before) = before {
+            // This thread still runs, and the four clients still have their sockets.
+            assert_eq!((threads(), files()), (before.0 + 1, before.1 + 4));
+        }
+    });
+    wait_until(|| dropping.is_finished());
+    dropping.join().unwrap();
+    for mut client in [idle, partial, delayed, fetching] {
+        assert_eq!(client.topics(), None);
+    }
 }
