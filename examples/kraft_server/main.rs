@@ -59,6 +59,9 @@ fn execute(arguments: &[&str]) -> Result<()> {
     // Directory ids and election timeouts must differ between nodes, but need not be secret.
     let mut random = SeededRandom::new(RandomState::new().hash_one(0));
     match *arguments {
+        ["format" | "bootstrap" | "run", ..] if !cfg!(unix) => {
+            Err("a node needs Unix or WSL, since it has to sync its directory".into())
+        }
         ["format", directory, cluster_id, node_id, address] => {
             let (ids, address) = ((cluster_id, parse(node_id)?), parse(address)?);
             std::fs::create_dir_all(directory)?;

@@ -117,6 +117,7 @@ fn respond(
     Ok(match decode_request(frame)? {
         (_, RequestKind::Fetch(request)) => fetch(request).into(),
         (_, RequestKind::ListOffsets(request)) => list_offsets(request).into(),
+        (_, RequestKind::Produce(_)) => return Err("this example stores no records".into()),
         (header, body) => {
             let request = Box::new(Request { header, body, client: client.peer_addr()?.ip() });
             let (reply, response) = mpsc::channel();

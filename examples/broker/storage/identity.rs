@@ -11,8 +11,13 @@ use kafka_coordination::partition::checkpoint::PARTITION_METADATA_FILE;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Checks that a directory is new, or was written in the same mode (single node or cluster).
+/// Checks that a directory is new, or was written in the same mode (single node or cluster). Only
+/// Unix can have one.
 pub(crate) fn check_mode(root: &Path, is_clustered: bool) -> io::Result<()> {
+    // Windows can neither lock nor truncate a file that is open for appending.
+    if !cfg!(unix) {
+        return Err(io::Error::other(format!("{} needs Unix or WSL", root.display())));
+    }
     if root.exists() && !root.is_dir() {
         return Err(io::Error::other(format!("{} is not a directory", root.display())));
     }

@@ -2,6 +2,7 @@
 
 import signal
 import socket
+import struct
 import subprocess
 import time
 from collections import Counter
@@ -29,6 +30,8 @@ STATISTICS = {JAVA: [], CONFLUENT: ["statistics.interval.ms=200"]}
 MAX_CONNECTIONS = 1000
 # Too large, empty, of an unknown API, and a JoinGroup that ends early.
 BAD_FRAMES = b"\x7f\xff\xff\xff", b"\0\0\0\0", b"\0\0\0\x08\x7f\0\0\0\0\0\0\0", b"\0\0\0\x0a\0\x0b\0\0\0\0\0\0\0\0"
+# Version 3, without any topic.
+PRODUCE = struct.pack(">ihhihhhii", 22, 0, 3, 0, -1, -1, 1, 1000, 0)
 
 
 class Example:
@@ -60,6 +63,9 @@ class Example:
         with socket.create_connection(("127.0.0.1", self.port), timeout=30) as connection:
             connection.sendall(frame)
             return connection.recv(1) == b""
+
+    def says_why_it_drops_a_producer(self) -> bool:
+        return self.disconnects_after(PRODUCE) and "this example stores no records" in self._log.read_text()
 
     def refuses_only_extra_connections(self) -> bool:
         """No other client may be connected."""
@@ -162,6 +168,7 @@ def kills(report: Report, example: Example, launcher: Launcher) -> None:
     report.check("it goes on when its log cannot be written", example.goes_on_with_full_log())
     example.kill_and_start()
     report.check("a bad frame closes its connection", all(map(example.disconnects_after, BAD_FRAMES)))
+    report.check("so does a Produce, and the log says why", example.says_why_it_drops_a_producer())
     scenario = Scenario(report, example, launcher)
     for kind in (CONFLUENT, JAVA):
         scenario.join(kind, "classic")
