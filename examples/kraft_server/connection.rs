@@ -13,8 +13,11 @@ use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
+/// A command must fit into a batch, or each node rejects it. So keep this well below
+/// `max_batch_bytes` in `host.rs`.
 pub(crate) const MAX_REQUEST_BYTES: u32 = 1 << 20;
-/// A response can have a batch of `max_batch_bytes`, which is 8 MiB.
+/// A response has at least one whole batch. A log that was written with the default of
+/// `max_batch_bytes` has batches of up to 8 MiB.
 const MAX_RESPONSE_BYTES: u32 = 16 << 20;
 
 /// A socket whose reads and writes fail after a deadline. A peer that has lost its power closes no

@@ -186,6 +186,9 @@ impl<D: Disk, R: Random> Host<D, R> {
         config.bootstrap =
             nodes.map(|(id, Address { host, port })| Node { id: -id, host, port }).collect();
         config.append_linger_ms = settings.append_linger_ms;
+        // A follower drops a response that takes over two seconds, so a slow link needs small batches.
+        config.max_batch_bytes = 2 << 20;
+        config.max_batches = 80;
         config.validate()?;
 
         let (storage, obsolete) = recover(&disk).map_err(|error| {

@@ -24,6 +24,8 @@ use std::{io, thread};
 const MAX_CONNECTIONS: usize = 500;
 /// Without these, clients could take the connections that an election needs.
 const MAX_SPARE_CONNECTIONS: usize = 100;
+/// Inbound connections leave this many descriptors to new files and to outbound requests.
+const RESERVED_DESCRIPTORS: usize = 64;
 /// An inbound connection is closed if a request, or the response to it, takes longer.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A spare connection is closed after this time without a request.
@@ -65,7 +67,9 @@ pub(crate) fn run<D: Disk>(
     let listener = listener.map_err(|error| format!("{node} cannot listen: {error}"))?;
     let (events, inbox) = mpsc::sync_channel(MAX_CONNECTIONS);
     let mut server = Server::new(host, clock, events.clone());
-    thread::spawn(move || accept(&listener, events));
+    // This can take all descriptors for a moment, so it must not run beside the host.
+    let limits = fit_connections(&listener);
+    thread::spawn(move || accept(&listener, limits, events));
     loop {
         server.turn(&inbox)?;
         let _is_full = turn.try_send(());
@@ -135,7 +139,8 @@ impl<D: Disk> Server<D> {
                 voters = replica.control_log().voters().len(),
                 is_voter = !replica.is_observer(),
                 "this node knows no leader: check that a majority of the voters runs, that the first \
-                 voters had `bootstrap` with what `format` printed, and that all have one cluster id"
+                 voters had `bootstrap` with what `format` printed, that all have one cluster id, and \
+                 that no link is too slow to carry a batch in two seconds"
             );
         }
         self.leader_deadline = Instant::now() + WARNING_INTERVAL;
@@ -235,20 +240,41 @@ fn is_successful_fetch(response: &Response) -> bool {
     error == Some(ErrorCode::None)
 }
 
-fn accept(listener: &TcpListener, events: SyncSender<Event>) {
+/// How many connections, and how many spare ones, the limit on open files allows. A node exits if it
+/// cannot open a file. The standard library cannot read that limit, so this opens as many descriptors
+/// and closes them again.
+fn fit_connections(listener: &TcpListener) -> (usize, usize) {
+    let wanted = MAX_CONNECTIONS + MAX_SPARE_CONNECTIONS;
+    let copies = (0..wanted + RESERVED_DESCRIPTORS).map_while(|_| listener.try_clone().ok());
+    let free = copies.collect::<Vec<_>>().len();
+    // Even a very low limit has to leave connections for the other nodes.
+    let total = wanted.min(free - RESERVED_DESCRIPTORS.min(free / 2));
+    let spare = total * MAX_SPARE_CONNECTIONS / wanted;
+    (total - spare, spare)
+}
+
+pub(crate) fn accept(
+    listener: &TcpListener,
+    (limit, spare_limit): (usize, usize),
+    events: SyncSender<Event>,
+) {
     // Each connection holds one reference.
     let events = Arc::new(events);
     let mut next_warning = Instant::now();
     loop {
         let accepted = listener.accept().and_then(|(socket, _)| {
             let count = Arc::strong_count(&events);
-            let is_spare = count > MAX_CONNECTIONS;
+            let is_spare = count > limit;
             if is_spare && next_warning <= Instant::now() {
-                tracing::warn!("there are `MAX_CONNECTIONS` already, so new clients are refused");
+                tracing::warn!(
+                    limit,
+                    "there are `MAX_CONNECTIONS` already, or as many as `ulimit -n` allows, so new \
+                     clients are refused"
+                );
                 next_warning = Instant::now() + WARNING_INTERVAL;
             }
             // No pause follows this refusal, since a peer may be waiting behind many clients.
-            if count > MAX_CONNECTIONS + MAX_SPARE_CONNECTIONS {
+            if count > limit + spare_limit {
                 return Ok(());
             }
             let events = Arc::clone(&events);

@@ -10,10 +10,12 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from itertools import count, cycle
 from pathlib import Path
+from typing import TypeVar
 
 from cluster import wait
 from identity import Identity, identities, new_uuid
@@ -23,12 +25,16 @@ from programs import ROOT
 from report import Report
 from tool import QuorumTool
 
+T = TypeVar("T")
+
 COMMAND_SECONDS = 90
 SETTINGS = ["records_per_snapshot=20", "snapshot_retention_ms=1000", "append_linger_ms=0"]
 UNKNOWN = "may or may not be applied"
 LEADER_NOT_AVAILABLE = 5
 MAX_CONNECTIONS, MAX_SPARE_CONNECTIONS = 500, 100
 CLIENTS = 250
+# The default of a shell on macOS.
+FEW_FILES = 256
 # The frames of `client.rs`.
 COMMAND, CREATED, REJECTED, UNKNOWN_OUTCOME = b"\xff\xff", b"\0created", b"\1", b"\2"
 
@@ -97,18 +103,22 @@ class Servers:
         else:
             raise Died(f"a write has ended with: {ended.stdout.strip()} {ended.stderr.strip()}")
 
+    def create(self, connection: socket.socket) -> bool:
+        """Whether a write on this connection is acknowledged."""
+        name = str(next(self._names))
+        response = exchange(connection, COMMAND + f"create {name}".encode())
+        if response in (REJECTED, UNKNOWN_OUTCOME):
+            return False
+        if response != CREATED:
+            raise Died(f"a write has ended with: {response!r}")
+        self.acknowledged.add(name)
+        return True
+
     def write_until(self, done: threading.Event, acknowledge: Callable[[], None]) -> None:
         """A client that keeps its connection to the leader, and has one command in flight."""
         for node in cycle(self.nodes.values()):
             with suppress(ConnectionError), socket.create_connection(("127.0.0.1", node.port), COMMAND_SECONDS) as to:
-                while not done.is_set():
-                    name = str(next(self._names))
-                    response = exchange(to, COMMAND + f"create {name}".encode())
-                    if response in (REJECTED, UNKNOWN_OUTCOME):
-                        break
-                    if response != CREATED:
-                        raise Died(f"a write has ended with: {response!r}")
-                    self.acknowledged.add(name)
+                while not done.is_set() and self.create(to):
                     acknowledge()
             if done.wait(0.2):
                 return
@@ -161,6 +171,7 @@ def server(report: Report, program: Path, directory: Path) -> None:
     servers.start(3)
     kill_leader_of_many_clients(report, servers)
     lose_majority(report, servers)
+    crowd_nodes_with_few_files(report, servers)
     with servers.writing(report):
         servers.await_writes(10)
         kill_nodes(report, servers)
@@ -200,9 +211,7 @@ def send_frames(report: Report, node: Identity) -> None:
             return connection.makefile("rb").read(15)
 
     def describe_cluster() -> bytes | None:
-        with suppress(ConnectionRefusedError):
-            return respond(struct.pack(">ihhihbbbb", 14, 60, 1, 0, -1, 0, 0, 2, 0))
-        return None
+        return unless_refused(lambda: respond(struct.pack(">ihhihbbbb", 14, 60, 1, 0, -1, 0, 0, 2, 0)))
 
     error = int.from_bytes(wait("the node listens", describe_cluster)[13:], "big")
     is_retried = error == LEADER_NOT_AVAILABLE
@@ -282,6 +291,44 @@ def lose_majority(report: Report, servers: Servers) -> None:
     servers.start(killed, *WITH_FULL_LOG)
     servers.check_topics(report, "with a majority that needs a node whose log cannot be written")
     servers.start(leader)
+
+
+def crowd_nodes_with_few_files(report: Report, servers: Servers) -> None:
+    """Each node gets as many connections as it may have open files. A write and an election each open a file."""
+    ids = (1, 2, 3)
+    for id in ids:
+        servers.processes[id].kill()
+    warnings = [servers.logs_anew(id, "`ulimit -n`") for id in ids]
+    for id in ids:
+        servers.start(id, "sh", "-c", f'ulimit -n {FEW_FILES} && exec "$@"', "sh")
+    # The first connection to each node.
+    clients: dict[int, socket.socket] = {}
+
+    def write() -> int | None:
+        """Returns the node that has acknowledged."""
+        for id, client in clients.items():
+            with suppress(ConnectionError):
+                if servers.create(client):
+                    return id
+        return None
+
+    with ExitStack() as stack:
+        for id in ids:
+            connect = stack.enter_context(connections(servers.nodes[id].port))
+            clients[id] = wait("the node listens", partial(unless_refused, connect))
+            for _ in range(FEW_FILES):
+                connect()
+        leader = wait("a crowded leader acknowledges a write", write)
+        servers.processes[leader].kill()
+        wait("its crowded successor does too", write)
+    report.check(f"with {FEW_FILES} files, each node refuses clients and names `ulimit -n`", all(it() for it in warnings))
+    servers.start(leader)
+
+
+def unless_refused(call: Callable[[], T]) -> T | None:
+    with suppress(ConnectionRefusedError):
+        return call()
+    return None
 
 
 def kill_nodes(report: Report, servers: Servers) -> None:

@@ -1,26 +1,53 @@
-//! The example's loop, with many commands that wait for it.
+//! The example's loop, with many commands that wait for it, and with large batches.
 
 use super::client::{COMMAND_PREFIX, encode_outcome};
+use super::connection::MAX_REQUEST_BYTES;
 use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
-use super::host::{Host, Outcome, Result, Settings, bootstrap, format, voter_node};
-use super::server::{Event, Server};
+use super::host::{Disk, Host, Outcome, Result, Settings, bootstrap, format, voter_node};
+use super::server::{Event, Server, accept};
 use crate::events::without_host_mistakes;
+use bytes::Bytes;
+use kafka_coordination::kraft::log::{decode_log_batches, encode_data_batch};
 use kafka_coordination::kraft::voters::VoterSet;
 use kafka_coordination::{Clock, SeededRandom, SystemClock};
 use std::cell::Cell;
+use std::net::TcpListener;
 use std::rc::Rc;
-use std::sync::mpsc;
+use std::sync::mpsc::{self, SyncSender};
+use std::thread;
+use std::time::{Duration, Instant};
 
-/// The only voter gets this many commands at once, and takes turns until it has responded to each.
-/// Returns the number of its syncs of the log.
-fn count_syncs(command_count: usize) -> Result<usize> {
-    let (mut disk, mut random) = (MemoryDisk::new(0), SeededRandom::new(0));
+fn only_voters_disk(address: &str) -> Result<MemoryDisk> {
+    let mut disk = MemoryDisk::new(0);
+    let node = format(&mut disk, ("c", 1), address.parse()?, &mut SeededRandom::new(0))?;
+    bootstrap(&mut disk, VoterSet::new([voter_node(&node)]), SystemClock::new().timestamp())?;
+    Ok(disk)
+}
+
+/// The node makes no snapshot, so its log keeps all batches.
+fn start(disk: &MemoryDisk, voter: &str, events: SyncSender<Event>) -> Result<Server<MemoryDisk>> {
     let clock = SystemClock::new();
-    let node = format(&mut disk, ("c", 1), "a:1".parse()?, &mut random)?;
-    bootstrap(&mut disk, VoterSet::new([voter_node(&node)]), clock.timestamp())?;
-    let settings = Settings { append_linger_ms: 0, ..SETTINGS };
-    let host = Host::start(settings, &["a:1".parse()?], disk.clone(), random, &clock)?;
+    let settings = Settings { append_linger_ms: 0, records_per_snapshot: u32::MAX, ..SETTINGS };
+    let host =
+        Host::start(settings, &[voter.parse()?], disk.clone(), SeededRandom::new(0), &clock)?;
+    Ok(Server::new(host, clock, events))
+}
+
+fn largest_batch_bytes(disk: &MemoryDisk) -> usize {
+    disk.0.borrow().batches.iter().map(|(_, bytes)| bytes.len()).max().unwrap_or(0)
+}
+
+struct Burst {
+    sync_count: usize,
+    largest_batch_bytes: usize,
+}
+
+/// The only voter gets this many commands at once, and takes turns until it has applied each.
+fn burst(command_count: usize, frame_bytes: usize) -> Result<Burst> {
+    let disk = only_voters_disk("a:1")?;
+    let (events, inbox) = mpsc::sync_channel(2 * command_count);
+    let mut server = start(&disk, "a:1", events.clone())?;
 
     let sync_count = Rc::new(Cell::new(0));
     let counter = Rc::clone(&sync_count);
@@ -28,13 +55,13 @@ fn count_syncs(command_count: usize) -> Result<usize> {
         counter.set(counter.get() + usize::from(step == "sync"));
         false
     });
-    let (events, inbox) = mpsc::sync_channel(2 * command_count);
     let (respond, responses) = mpsc::channel();
     for name in 0..command_count {
-        let frame = [COMMAND_PREFIX, format!("create {name}").as_bytes()].concat();
+        let command = [COMMAND_PREFIX, format!("create {name}").as_bytes()].concat();
+        let mut frame = vec![0; frame_bytes];
+        frame[..command.len()].copy_from_slice(&command);
         events.send(Event::Request(frame.into(), respond.clone()))?;
     }
-    let mut server = Server::new(host, clock, events.clone());
     let mut received = Vec::new();
     while received.len() < command_count {
         server.turn(&inbox)?;
@@ -44,16 +71,63 @@ fn count_syncs(command_count: usize) -> Result<usize> {
     }
     let created = encode_outcome(&Outcome::Applied("created".into()));
     assert!(received.iter().all(|response| *response == created));
-    Ok(sync_count.get())
+    Ok(Burst { sync_count: sync_count.get(), largest_batch_bytes: largest_batch_bytes(&disk) })
 }
 
 #[test]
 fn commands_that_wait_share_a_sync() {
-    assert_eq!(without_host_mistakes(|| count_syncs(250)).unwrap(), 1);
+    assert_eq!(without_host_mistakes(|| burst(250, 20)).unwrap().sync_count, 1);
 }
 
 /// Only the timer writes commands, so each sync is a turn of the timer.
 #[test]
 fn the_timer_has_its_turn_after_each_500_commands() {
-    assert_eq!(without_host_mistakes(|| count_syncs(2_000)).unwrap(), 4);
+    assert_eq!(without_host_mistakes(|| burst(2_000, 20)).unwrap().sync_count, 4);
+}
+
+#[test]
+fn each_batch_of_a_burst_crosses_a_link_of_9_megabits_in_two_seconds() {
+    for (count, bytes) in [(100, 100_000), (80, MAX_REQUEST_BYTES as usize)] {
+        let largest = without_host_mistakes(|| burst(count, bytes)).unwrap().largest_batch_bytes;
+        assert!((bytes..=2 * 9_000_000 / 8).contains(&largest), "{largest}");
+    }
+}
+
+/// Up to release 0.1.7, the example wrote such batches.
+#[test]
+fn a_log_with_a_batch_of_8_mib_replicates() -> Result<()> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let address = listener.local_addr()?.to_string();
+    let (events, inbox) = mpsc::sync_channel(1);
+    let mut disk = only_voters_disk(&address)?;
+    // The first start elects the voter in epoch 1.
+    start(&disk, &address, events.clone())?;
+    let commands = vec![vec![0; (1 << 20) - 20]; 8];
+    let now = SystemClock::new().timestamp();
+    let mut bytes = Vec::new();
+    encode_data_batch(disk.synced_end_offset()?, 1, now, &commands, &mut bytes)?;
+    let bytes = Bytes::from(bytes);
+    let batch = decode_log_batches(&bytes).next().unwrap()?;
+    disk.append(&batch, &bytes)?;
+    disk.sync_log()?;
+    disk.store_synced_end_offset(batch.last_offset + 1)?;
+    let mut leader = start(&disk, &address, events.clone())?;
+    thread::spawn(move || accept(&listener, (100, 0), events));
+
+    let follower = thread::spawn(move || -> Result<()> {
+        let mut disk = MemoryDisk::new(0);
+        format(&mut disk, ("c", 2), "b:1".parse()?, &mut SeededRandom::new(1))?;
+        let (events, inbox) = mpsc::sync_channel(1);
+        let mut follower = start(&disk, &address, events)?;
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while disk.read_log(batch.base_offset)? != bytes {
+            assert!(Instant::now() < deadline, "the batch has not arrived");
+            follower.turn(&inbox)?;
+        }
+        Ok(())
+    });
+    while !follower.is_finished() {
+        leader.turn(&inbox)?;
+    }
+    follower.join().unwrap()
 }
