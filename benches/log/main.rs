@@ -30,7 +30,6 @@ use std::fs::{self, File};
 use std::hint::black_box;
 use std::io::{self, BufWriter, Write};
 use std::ops::ControlFlow;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use stored_log::{Files, OwnedRecord, StoredLog, at, encode_batch, encode_records, header_for};
 use timing::measure;
@@ -102,16 +101,23 @@ impl SegmentReader for FileReader<'_> {
             let Ok(bytes) = self.indexes.read(base_offset, file, position, len);
             return Ok(bytes);
         }
-        let read = self.file.read_at(&mut self.buffer[..len + READ_AHEAD_BYTES], position)?;
+        let read = read_at(&self.file, &mut self.buffer[..len + READ_AHEAD_BYTES], position)?;
         Ok(&self.buffer[..read])
     }
+}
+
+fn read_at(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    #[cfg(unix)]
+    return std::os::unix::fs::FileExt::read_at(file, buffer, position);
+    #[cfg(windows)]
+    return std::os::windows::fs::FileExt::seek_read(file, buffer, position);
 }
 
 impl FileReader<'_> {
     /// Passes each batch of the file to `visit`, until it breaks.
     fn scan(&mut self, mut visit: impl FnMut(&RecordBatch<'_>) -> ControlFlow<()>) {
         let mut position = 0;
-        while let read @ 1.. = self.file.read_at(&mut self.buffer, position).expect("a read") {
+        while let read @ 1.. = read_at(&self.file, &mut self.buffer, position).expect("a read") {
             let mut rest = &self.buffer[..read];
             while let Ok((batch, after)) = RecordBatch::read_first(rest) {
                 if visit(&batch).is_break() {

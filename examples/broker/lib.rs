@@ -29,6 +29,8 @@
 //!
 //! This library is no public API. It exists so that the program is also an example of the crate.
 
+// The unit tests need Unix: their simulated disk identifies files by their inodes.
+#![cfg(any(unix, not(test)))]
 #![allow(
     clippy::std_instead_of_alloc,
     clippy::std_instead_of_core,
@@ -95,6 +97,7 @@ pub fn main() -> ExitCode {
     if args.check {
         return check::run(&args, io::stderr());
     }
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
     memory::configure_allocator(&args);
     let result = match tasks::runtime_builder().build() {
         Ok(runtime) => runtime.block_on(run(args)),

@@ -44,6 +44,8 @@
 //!
 //! This library is no public API. It exists so that the program is also an example of the crate.
 
+// The unit tests need Unix: their simulated disk identifies files by their inodes.
+#![cfg(any(unix, not(test)))]
 #![allow(
     clippy::std_instead_of_alloc,
     clippy::std_instead_of_core,

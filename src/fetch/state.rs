@@ -298,6 +298,7 @@ impl SessionState {
         Ok(())
     }
 
+    #[allow(clippy::unnecessary_box_returns, reason = "a session keeps its table in a box")]
     fn table(&self, seed: u64) -> Box<PartitionTable> {
         let mut table = PartitionTable::new(self.uses_topic_ids, self.partitions.len(), 0, seed);
         for partition in &self.partitions {

@@ -174,6 +174,7 @@ impl PartitionTable {
     /// Builds the table of a full request. A duplicate partition keeps its first position and its
     /// last parameters. `closed_table` is a table that is no longer needed, such as that of the
     /// session that the request closed: its memory is reused.
+    #[allow(clippy::unnecessary_box_returns, reason = "a session keeps its table in a box")]
     pub(super) fn of_request(
         request: &FetchRequest<'_>,
         names: &impl TopicNames,

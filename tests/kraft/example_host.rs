@@ -15,15 +15,17 @@ mod describe;
 #[allow(dead_code, reason = "only the program calls `main`")]
 #[path = "../../examples/kraft.rs"]
 mod example;
-#[cfg(feature = "std")]
+// Only Unix can lock and sync a directory.
+#[cfg(all(feature = "std", unix))]
 #[path = "../../examples/kraft_server/files.rs"]
 mod files;
 #[cfg(feature = "wire")]
-#[allow(dead_code, reason = "only the program listens")]
+#[allow(dead_code, reason = "only the program calls `run`")]
 #[path = "../../examples/kraft_server/server.rs"]
 mod server;
 
-#[cfg(feature = "std")]
+// These test `files`, which needs Unix.
+#[cfg(all(feature = "std", unix))]
 mod on_files;
 #[cfg(feature = "wire")]
 mod on_sockets;

@@ -75,6 +75,7 @@ pub(crate) fn transaction(client: &mut Client, id: &'static str) -> TransactionS
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "the broker's data directory needs Unix")]
 fn topics_have_their_configs_and_records() {
     before_and_after_a_restart(|client| {
         let metadata = client.call(12, &MetadataRequest::default().with_topics(None));
@@ -102,6 +103,7 @@ fn topics_have_their_configs_and_records() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "the broker's data directory needs Unix")]
 fn groups_of_both_protocols_have_their_members_and_offsets() {
     before_and_after_a_restart(|client| {
         let listed = client.call(5, &ListGroupsRequest::default()).groups.into_iter();
@@ -144,6 +146,7 @@ fn groups_of_both_protocols_have_their_members_and_offsets() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "the broker's data directory needs Unix")]
 fn transactions_stay_committed_aborted_and_open() {
     before_and_after_a_restart(|client| {
         for (id, state) in [
@@ -168,6 +171,7 @@ fn transactions_stay_committed_aborted_and_open() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "the broker's data directory needs Unix")]
 fn the_open_transaction_can_be_committed_or_aborted() {
     let committed = ["committed-0", "committed-1", "open-0", "open-1", "behind-the-open-one"];
     let aborted = ["committed-0", "committed-1", "behind-the-open-one"];

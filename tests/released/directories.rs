@@ -104,6 +104,7 @@ pub(crate) fn values(data: &PartitionData) -> Vec<String> {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "the broker's data directory needs Unix")]
 fn a_broker_has_the_records_and_producers_of_the_released_one() {
     let directory = Directory::copy("broker");
     let mut broker = Program::start("broker", &directory, &["--listen", "127.0.0.1:0"]);
@@ -135,6 +136,7 @@ fn a_broker_has_the_records_and_producers_of_the_released_one() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "the broker's data directory needs Unix")]
 fn a_broker_knows_the_last_batch_of_a_released_producer() {
     let directory = Directory::copy("broker");
     let mut broker = Program::start("broker", &directory, &["--listen", "127.0.0.1:0"]);
@@ -191,6 +193,7 @@ fn check_third_commit(directory: &Directory) {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "the broker's data directory needs Unix")]
 fn a_commit_that_the_released_broker_has_decided_happens() {
     let directory = Directory::copy("broker");
     undo_third_commit(&directory, TRANSACTED);

@@ -59,6 +59,7 @@ fn check_contents(client: &mut Client) {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "the broker's data directory needs Unix")]
 fn a_single_node_has_everything() {
     let directory = Directory::copy("layout/single");
     let mut broker = Program::start("broker", &directory, &["--listen", "127.0.0.1:0"]);
@@ -66,6 +67,7 @@ fn a_single_node_has_everything() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "the broker's data directory needs Unix")]
 fn a_member_has_everything_after_a_clean_and_an_unclean_shutdown() {
     for is_clean in [true, false] {
         let directory = Directory::copy("layout/member");

@@ -107,6 +107,7 @@ pub(crate) fn has_description(client: &mut Client) -> bool {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "the broker's data directory needs Unix")]
 fn a_single_node_has_everything_before_and_after_a_restart() {
     let directory = Directory::copy("single");
     for is_restarted in [false, true] {
@@ -155,11 +156,13 @@ fn check_member(directory: &Directory, previous_epoch: i64) {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "the broker's data directory needs Unix")]
 fn a_member_has_everything_after_a_clean_shutdown() {
     check_member(&Directory::copy("member"), 42);
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "the broker's data directory needs Unix")]
 fn a_member_has_everything_after_an_unclean_shutdown() {
     let directory = Directory::copy("member");
     std::fs::remove_file(directory.path().join(".kafka_cleanshutdown")).unwrap();

@@ -47,6 +47,7 @@ fn rows_of_another_layout_are_refused() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "only Unix can sync a directory")]
 fn a_real_file_stays_small_has_one_user_and_is_read_again() {
     let directory =
         Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("groups-{}", std::process::id()));

@@ -113,13 +113,13 @@ impl Limits {
 ///
 /// Safe code can configure the allocator only through the environment, so the process re-executes
 /// itself with `exec`. If that fails, or the user has configured glibc, it continues unchanged.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
 pub(crate) fn configure_allocator(args: &Args) {
     const MMAP_THRESHOLD_VARIABLE: &str = "MALLOC_MMAP_THRESHOLD_";
     let is_small = args.memory_bytes.is_some_and(|bytes| bytes < 1_024 * MIB);
     if !is_small || std::env::var_os(MMAP_THRESHOLD_VARIABLE).is_some() {
         return;
     }
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
     if let Ok(program) = std::env::current_exe() {
         use std::os::unix::process::CommandExt;
         let mut arguments = std::env::args_os();

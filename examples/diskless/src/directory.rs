@@ -141,6 +141,11 @@ impl Directory {
     }
 
     #[cfg(not(unix))]
+    #[expect(
+        clippy::unnecessary_wraps,
+        clippy::unused_self,
+        reason = "the signature is that of Unix"
+    )]
     fn is_same(&self, other: &fs::Metadata) -> io::Result<bool> {
         Ok(other.is_dir())
     }

@@ -10,7 +10,6 @@ use core::net::Ipv4Addr;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::os::unix::fs::FileExt;
 
 const USAGE: &str = "usage: relay push|pull FILE [FOLLOWER_PORT]...";
 /// The base offset and the length of a batch.
@@ -61,7 +60,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         end += batch.len() as u64;
         for follower in &mut followers {
             if is_pulled {
-                log.read_exact_at(batch, follower.position)?;
+                read_last_batch(&log, batch, follower.position)?;
             }
             follower.stream.write_all(batch)?;
         }
@@ -91,4 +90,16 @@ fn receive<'a>(
         Some((crc, covered)) if crc32c::crc32c(covered) == u32::from_be_bytes(*crc) => Ok(batch),
         _ => Err("a batch is corrupt".into()),
     }
+}
+
+#[cfg(unix)]
+fn read_last_batch(log: &File, batch: &mut [u8], position: u64) -> io::Result<()> {
+    std::os::unix::fs::FileExt::read_exact_at(log, batch, position)
+}
+
+/// The read leaves the cursor at the end of the log, where the next write needs it.
+#[cfg(not(unix))]
+fn read_last_batch(mut log: &File, batch: &mut [u8], position: u64) -> io::Result<()> {
+    io::Seek::seek(&mut log, io::SeekFrom::Start(position))?;
+    log.read_exact(batch)
 }

@@ -201,8 +201,9 @@ fn a_store_that_is_down_or_ignores_conditions_is_refused() {
 
 #[test]
 fn a_location_that_is_no_store_is_refused() {
+    let below_file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml/store");
     for (location, expected) in
-        [("gs://bucket", "takes a directory"), ("/dev/null/store", "cannot create")]
+        [("gs://bucket", "takes a directory"), (below_file, "cannot create")]
     {
         let error = Store::open(location).err().unwrap().to_string();
         assert!(error.contains(expected), "{error}");
