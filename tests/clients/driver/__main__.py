@@ -32,6 +32,7 @@ import scenarios
 import share
 import stale_offsets
 import standalone
+import static_members
 import stored_groups
 import streams
 import streams_groups
@@ -188,6 +189,9 @@ def in_memory(run_scenario, commands, record, program):
         run_scenario("test-broker-login", in_process.login, flags=login, start=in_process.TestBroker)
     if is_example:
         at_limits(run_scenario)
+    if JAVA in kinds and CONFLUENT in kinds:
+        # Kafka fails its last step, so there it runs only if it is named.
+        run_scenario("static-members", static_members.restarts, flags=SHORT_INTERVALS, by_default=is_example)
 
 
 def at_limits(run_scenario: Callable[..., None]) -> None:

@@ -8,6 +8,7 @@ A member responds like a client of `client.py`, and executes other commands:
     grow TOPIC PARTITIONS                        gives the topic more partitions; Java and confluent-kafka only
     assignment                                   prints `assigned TOPIC PARTITION` for each partition that it has
     state                                        prints `found STATE` for its group; Java and confluent-kafka only
+    epoch                                        prints `found EPOCH` for its consumer group; Java only
     commit OFFSET                                commits it for each partition that it has, and prints those as
                                                  `assignment` does; Java and confluent-kafka only
     committed TOPIC PARTITIONS                   prints `found PARTITION OFFSET` for each that has one; Java only

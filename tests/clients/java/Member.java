@@ -12,6 +12,7 @@ import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.ConsumerGroupDescription;
 import org.apache.kafka.clients.admin.NewPartitions;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
@@ -58,7 +59,8 @@ public final class Member {
             case "commit" -> commit(Long.parseLong(words[1]));
             case "committed" -> printCommitted(words[1], Integer.parseInt(words[2]));
             case "fetches" -> printFetchCount();
-            case "state" -> printState();
+            case "state" -> System.out.println("found " + describe().groupState().name());
+            case "epoch" -> System.out.println("found " + describe().groupEpoch().orElseThrow());
             default -> throw new IllegalArgumentException("unknown command " + words[0]);
         }
     }
@@ -113,10 +115,9 @@ public final class Member {
         });
     }
 
-    private void printState() throws Exception {
+    private ConsumerGroupDescription describe() throws Exception {
         try (Admin admin = Admin.create(Map.of("bootstrap.servers", broker))) {
-            var description = admin.describeConsumerGroups(List.of(group)).all().get().get(group);
-            System.out.println("found " + description.groupState().name());
+            return admin.describeConsumerGroups(List.of(group)).all().get().get(group);
         }
     }
 
