@@ -1,0 +1,30 @@
+# Runs on each system what `.ci/run` can only compile for it.
+name: platforms
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-latest, macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 60
+    env:
+      CONFORMANCE_PINS: require
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: cargo run --locked -p kafka-coordination-tour
+      - run: >-
+          cargo test --locked --no-fail-fast --lib --test fetch --test producer --test "kraft*"
+          --test simulation --test "group*" --test "topology*" --test conformance
+      - run: cargo test --locked -p kafka-coordination-test-broker
