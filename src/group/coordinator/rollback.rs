@@ -212,10 +212,11 @@ impl GroupCoordinator {
             }
             handle.restore_timers((!summary.is_whole_group).then_some(summary.members));
         }
-        let is_empty = |group: &&Group| K::downcast(&group.kind).is_some_and(ModernGroup::is_empty);
-        if let Some(group) = self.groups.get(key).filter(is_empty) {
+        let is_empty = |group: &Group| K::downcast(&group.kind).is_some_and(ModernGroup::is_empty);
+        if self.groups.get(key).is_some_and(is_empty) {
             // Offset expiration may have stopped tracking the group while it had a member.
-            self.runtime.journal.store.schedule_empty_group((*group.id).into());
+            // If that member has left, the time of its leave no longer counts.
+            self.emptied_groups.push(key);
         }
     }
 

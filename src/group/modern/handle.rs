@@ -60,6 +60,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
             self.journal.push_undo(ModernUndo { group: self.key, entry, state });
         }
         if had_members && self.group.is_empty() {
+            self.group.empty_since = Some(self.time);
             self.emptied_groups.push(self.key);
         }
         self.recount();
