@@ -39,7 +39,8 @@ use proptest::prelude::*;
 use share_host::ShareHost;
 use std::collections::{BTreeMap, BTreeSet};
 
-const TOPICS: [&str; 3] = ["a", "b", "c"];
+/// An outage looks for remains of its groups by name, so no topic has such a name.
+const TOPICS: [&str; 3] = ["x", "y", "z"];
 const MEMBERS: [&str; 4] = ["m0", "m1", "m2", "m3"];
 
 fn config() -> GroupConfig {
