@@ -7,8 +7,8 @@
 use crate::log::{AppendOutcome, Log, data_batch, snapshot_entries, with_timestamp};
 use crate::seed::seeds;
 use kafka_coordination::producer::{
-    EpochBump, MissingSnapshots, ProducerBatch, ProducerConfig, RebuildStep, ReloadFrom,
-    SnapshotEntry,
+    EpochBump, MissingSnapshots, ProducerAppendError, ProducerBatch, ProducerConfig, RebuildStep,
+    ReloadFrom, SnapshotEntry,
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 use rand::seq::{IndexedRandom, IteratorRandom};
@@ -134,9 +134,11 @@ impl Run {
 
     /// More clients than the limit allows are refused, and none of them retries.
     fn abandon_refusals(&mut self) {
-        for _ in 0..=self.producers_max {
+        let code = ErrorCode::NotEnoughReplicas;
+        for index in 0..=self.producers_max {
             let batch = data_batch(self.new_id(), 0, 0, 0, self.log_end());
-            let _ = self.log.states.refuse(&batch, ErrorCode::NotEnoughReplicas, self.now());
+            let error = self.log.states.refuse(&batch, code, self.now());
+            assert_eq!(error == ProducerAppendError::Refused { code }, index < self.producers_max);
         }
     }
 

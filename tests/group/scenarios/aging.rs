@@ -286,10 +286,11 @@ fn abandoned_groups_go_in_time_across_loads_and_free_each_limit() {
         |config| config.with_members_max(2),
         |config| config.with_offsets_max(8),
         |config| config.with_bytes_max(25_000),
-        |config| config.with_log_bytes_max(2_000),
+        |config| config.with_log_bytes_max(20_000),
     ];
     let runs = limits.into_iter().flat_map(|limit| seeds(1).map(move |seed| (limit, seed)));
-    for (index, (limit, seed)) in (0..).zip(runs) {
+    let runs = runs.flat_map(|run| [(run, true), (run, false)]);
+    for (index, ((limit, seed), has_loads)) in (0..).zip(runs) {
         let mut run = Run {
             host: Host::new(limit(config())),
             rng: Pcg64Mcg::seed_from_u64(seed + index),
@@ -304,7 +305,7 @@ fn abandoned_groups_go_in_time_across_loads_and_free_each_limit() {
             if run.hour < 10 * RETENTION && run.rng.random_ratio(1, 4) {
                 run.start_client();
             }
-            if run.hour == loads_at {
+            if has_loads && run.hour == loads_at {
                 run.host.compact_and_load();
                 let longest = if run.rng.random() { DAY } else { 6 * DAY };
                 loads_at += run.rng.random_range(LEAST_BETWEEN_LOADS..longest);
@@ -313,10 +314,13 @@ fn abandoned_groups_go_in_time_across_loads_and_free_each_limit() {
             run.hour += 1;
             run.check(seed);
         }
-        assert!(run.served_after_refusal > 0, "seed {seed}, limit {index}: {}", run.refusals);
+        assert!(run.served_after_refusal > 0, "seed {seed}, run {index}: {}", run.refusals);
+        // A load would rebuild the counters, and so hide a leak.
+        let room = run.host.clone().fill();
+        assert!(room > 0, "seed {seed}, run {index}");
+        assert_eq!(room, Host::new(limit(config())).fill(), "seed {seed}, run {index}");
         run.host.compact_and_load();
         assert_eq!(run.host.log, [], "seed {seed}");
-        assert_eq!(run.host.fill(), Host::new(limit(config())).fill(), "seed {seed}");
     }
 }
 

@@ -23,6 +23,7 @@ pub(super) const SESSION_TIMEOUT_MS: i32 = 10_000;
 /// Partitions by topic.
 pub(super) type Partitions<'a> = &'a [(&'a str, &'a [i32])];
 
+#[derive(Clone)]
 pub(super) struct Host {
     config: GroupConfig,
     pub(super) coordinator: GroupCoordinator,
