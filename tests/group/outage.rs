@@ -88,6 +88,35 @@ pub(crate) struct MetadataHost {
     resolves_at_request: bool,
 }
 
+/// Lists of inputs that act on the same state.
+const THEMES: &[&[Step]] = {
+    use Step::{
+        Commit, CreateTopic, DeleteGroup, EndTransaction, JoinConsumer, LeaveConsumer, Resolve,
+        Wait,
+    };
+    &[
+        &[CreateTopic, Step::DeleteTopic, Step::DeleteOffsets],
+        &[CreateTopic, Step::DeleteTopic, DeleteGroup],
+        &[CreateTopic, JoinConsumer { by_regex: true }, Resolve { succeeds: true }, LeaveConsumer],
+        &[Commit { is_transactional: false }, Wait(EIGHT_DAYS_MS), DeleteGroup],
+        &[
+            Commit { is_transactional: true },
+            EndTransaction { is_committed: true },
+            EndTransaction { is_committed: false },
+        ],
+        &[JoinConsumer { by_regex: false }, LeaveConsumer, CreateTopic],
+        &[
+            JoinConsumer { by_regex: true },
+            Resolve { succeeds: true },
+            Resolve { succeeds: false },
+            LeaveConsumer,
+            Wait(10_001),
+        ],
+        &[Step::JoinStreams, Step::LeaveStreams, Wait(25_000)],
+        &[Step::JoinClassic, Wait(25_000)],
+    ]
+};
+
 pub(crate) fn outage() -> impl Strategy<Value = Outage> {
     let metadata = (prop::bool::weighted(0.7), any::<bool>()).prop_map(
         |(keeps_offset, resolves_at_request)| MetadataHost { keeps_offset, resolves_at_request },
@@ -114,9 +143,11 @@ fn repeated_rejections() -> impl Strategy<Value = Vec<Step>> {
     ];
     select(STATES_AND_INPUTS).prop_flat_map(|(state, inputs)| {
         let timers = vec(select(&[Expire, Expire, Wait(10_001)]), 0..4);
-        let round = (subsequence(inputs, 1..=3), timers, Just(vec![Step::Reject]));
+        // An input that seems unrelated can also clear the note of work that is owed.
+        let unrelated = prop_oneof![1 => Just(Vec::new()), 2 => vec(select(THEMES.concat()), 1..5)];
+        let round = (subsequence(inputs, 1..=3), unrelated, timers, Just(vec![Step::Reject]));
         vec(round, 2..4).prop_map(|rounds| {
-            let rounds = rounds.into_iter().flat_map(<[_; 3]>::from).flatten();
+            let rounds = rounds.into_iter().flat_map(<[_; 4]>::from).flatten();
             state.iter().flat_map(|&input| [input, Step::Flush]).chain(rounds).collect()
         })
     })
@@ -125,31 +156,7 @@ fn repeated_rejections() -> impl Strategy<Value = Vec<Step>> {
 /// A few inputs whose writes succeed, and then rounds of inputs whose writes mostly fail. All are of
 /// one or two themes, so that a chain of particular steps is likely.
 fn mixed_steps() -> impl Strategy<Value = Vec<Step>> {
-    use Step::{
-        Append, Commit, CreateTopic, DeleteGroup, EndTransaction, Flush, JoinConsumer,
-        LeaveConsumer, Reject, Resolve, Wait,
-    };
-    const THEMES: &[&[Step]] = &[
-        &[CreateTopic, Step::DeleteTopic, Step::DeleteOffsets],
-        &[CreateTopic, Step::DeleteTopic, DeleteGroup],
-        &[CreateTopic, JoinConsumer { by_regex: true }, Resolve { succeeds: true }, LeaveConsumer],
-        &[Commit { is_transactional: false }, Wait(EIGHT_DAYS_MS), DeleteGroup],
-        &[
-            Commit { is_transactional: true },
-            EndTransaction { is_committed: true },
-            EndTransaction { is_committed: false },
-        ],
-        &[JoinConsumer { by_regex: false }, LeaveConsumer, CreateTopic],
-        &[
-            JoinConsumer { by_regex: true },
-            Resolve { succeeds: true },
-            Resolve { succeeds: false },
-            LeaveConsumer,
-            Wait(10_001),
-        ],
-        &[Step::JoinStreams, Step::LeaveStreams, Wait(25_000)],
-        &[Step::JoinClassic, Wait(25_000)],
-    ];
+    use Step::{Append, Commit, Flush, Reject};
     let steps = subsequence(THEMES, 1..=2).prop_flat_map(|themes| {
         let inputs = vec(select([&themes.concat()[..], &[Step::Expire]].concat()), 1..5);
         let rounds = vec((inputs, select(&[Reject, Reject, Reject, Reject, Append, Flush])), 2..7);
