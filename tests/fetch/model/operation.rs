@@ -321,19 +321,25 @@ fn read_result() -> impl Strategy<Value = ReadResult> {
     )
 }
 
-/// A cache config that is small enough for the cache to fill up.
+/// A cache config that is small enough for the cache to fill up. Rare options would almost never
+/// meet, so a third of the configs have most of them.
 pub(crate) fn cache_params() -> impl Strategy<Value = CacheParams> {
-    let shards = prop_oneof![4 => Just(1_u32), 2 => Just(2), 1 => Just(8)];
-    let first_shard = prop_oneof![3 => Just(0), 1 => Just(i32::MAX), 1 => Just(i32::MIN + 1)];
-    let session_partitions = prop_oneof![6 => Just(1000_u32), 1 => 1..5_u32];
-    let cached_partitions = prop_oneof![6 => Just(u64::MAX), 1 => 1..12_u64];
-    let principal_sessions = prop_oneof![6 => Just(u32::MAX), 1 => 0..3_u32];
-    let repeated_partitions = prop_oneof![5 => Just(1000_u32), 1 => 0..3_u32];
+    prop_oneof![2 => weighted_cache_params(1), 1 => weighted_cache_params(12)]
+}
+
+/// `rare` is the weight of each unusual option.
+fn weighted_cache_params(rare: u32) -> impl Strategy<Value = CacheParams> {
+    let shards = prop_oneof![4 => Just(1_u32), 2 * rare => Just(2), rare => Just(8)];
+    let first_shard = prop_oneof![3 => Just(0), 2 * rare => select(&[i32::MAX, i32::MIN + 1])];
+    let session_partitions = prop_oneof![6 => Just(1000_u32), rare => 1..5_u32];
+    let cached_partitions = prop_oneof![6 => Just(u64::MAX), rare => 1..12_u64];
+    let principal_sessions = prop_oneof![6 => Just(u32::MAX), rare => select(&[0, 1, 1, 2, 2])];
+    let repeated_partitions = prop_oneof![5 => Just(1000_u32), rare => 0..3_u32];
     let detached = select(&[(32, 1000), (32, 1000), (0, 1000), (1, 1000), (2, 3), (32, 0)]);
     let limits =
         (session_partitions, cached_partitions, principal_sessions, repeated_partitions, detached);
     let slots = prop_oneof![1 => Just(0_u32), 12 => 1..4_u32, 2 => Just(8)];
-    let only_shard = option::weighted(0.2, 0..8_u32);
+    let only_shard = prop_oneof![4 => Just(None), rare => (0..8_u32).prop_map(Some)];
     (shards, slots, first_shard, only_shard, any::<u64>(), limits).prop_map(
         |(shards, slots, first_shard, only_shard, hash_seed, limits)| CacheParams {
             shards,

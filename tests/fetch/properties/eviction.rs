@@ -35,7 +35,7 @@ const fn cache_params(slots: u32, eviction_ms: i64) -> CacheParams {
 }
 
 /// A fetch after which a new or a live session has `size` partitions, at most 3.
-fn fetch(live_session: Option<u8>, is_follower: bool, size: i32) -> Operation {
+fn fetch(live_session: Option<u8>, is_follower: bool, principal: u64, size: i32) -> Operation {
     let request = RequestSpec {
         session: live_session.map_or(SessionIdSpec::Zero, SessionIdSpec::Live),
         epoch: EpochSpec::Expected,
@@ -44,7 +44,7 @@ fn fetch(live_session: Option<u8>, is_follower: bool, size: i32) -> Operation {
         read_committed: false,
         host_profile: 0,
         keeps_profile: false,
-        principal: 0,
+        principal,
         requested: (0..size).map(|index| ((0, 0, index), FetchParams::new(0, 1))).collect(),
         forgotten: (size..3).map(|index| (0, 0, index)).collect(),
         forgotten_cached: 0,
@@ -64,8 +64,11 @@ fn fetch(live_session: Option<u8>, is_follower: bool, size: i32) -> Operation {
 fn timed_operation() -> impl Strategy<Value = TimedOperation> {
     let clock_step_ms = select(&[0, 0, 0, 0, 0, 1, 1, 1, 1, 2, 3, -1, -4]);
     let size = select(&[0, 1, 1, 2, 2, 2, 2, 2, 2, 3]);
-    (clock_step_ms, prop::option::weighted(0.65, 0..12_u8), any::<bool>(), size)
-        .prop_map(|(ms, session, is_follower, size)| (ms, fetch(session, is_follower, size)))
+    (clock_step_ms, prop::option::weighted(0.65, 0..12_u8), any::<bool>(), 0..2_u64, size).prop_map(
+        |(ms, session, is_follower, principal, size)| {
+            (ms, fetch(session, is_follower, principal, size))
+        },
+    )
 }
 
 proptest! {
@@ -76,10 +79,16 @@ proptest! {
         slots in 1..5_u32,
         eviction_ms in select(&[0, 2, 3, 5]),
         (shards, cached_partitions) in select(&[(1, u64::MAX), (1, u64::MAX), (2, 7), (8, 5)]),
+        only_shard in prop::option::of(0..8_u32),
+        principal_sessions in select(&[1, 2, u32::MAX]),
         operations in vec(timed_operation(), 1..50),
     ) {
         let mut cache_params = CacheParams { shards, ..cache_params(shards * slots, eviction_ms) };
         cache_params.limits.cached_partitions = cached_partitions;
+        if shards > 1 {
+            cache_params.only_shard = only_shard.map(|shard| shard % shards);
+            cache_params.limits.principal_sessions = principal_sessions;
+        }
         let mut checker = ModelChecker::new(&cache_params, ChangeTracking::Off);
         run(&cache_params, ChangeTracking::Off, &operations, |_, step| checker.replay(step))?;
     }
