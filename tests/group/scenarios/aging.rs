@@ -5,14 +5,14 @@ use super::host::{GROUP, Host, REQUEST, join_heartbeat, subscription};
 use super::requests::{error_code, offset};
 use crate::seed::seeds;
 use crate::streams_host;
+use kafka_coordination::ErrorCode;
 use kafka_coordination::group::offsets::{Caller, CommitOffsets};
-use kafka_coordination::group::streams::{StreamsGroupError, StreamsHeartbeat};
+use kafka_coordination::group::streams::{StreamsGroupError, StreamsHeartbeat, TaskRole};
 use kafka_coordination::group::{
     ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupProtocol, GroupResponse, Heartbeat,
     JoinGroup, LeaveGroup, LeavingMember, SyncGroup,
 };
-use kafka_coordination::group_record::{GroupRecord, StreamsTopology, Subtopology};
-use kafka_coordination::{ErrorCode, Timestamp};
+use kafka_coordination::group_record::{StreamsTopology, Subtopology};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use std::collections::BTreeMap;
@@ -324,8 +324,8 @@ fn abandoned_groups_go_in_time_across_loads_and_free_each_limit() {
     }
 }
 
-/// A group whose member has committed, has run for two retentions, and has just left.
-fn emptied(kind: Kind) -> Host {
+/// A group whose member has committed, and has then run for two retentions.
+fn aged(kind: Kind) -> (Host, Member) {
     let mut host = Host::new(config());
     let mut member = Member::join(&mut host, kind, GROUP).unwrap();
     assert_eq!(member.commit(&mut host), ErrorCode::None);
@@ -333,6 +333,12 @@ fn emptied(kind: Kind) -> Host {
         host.advance_hours(1);
         member.heartbeat(&mut host).unwrap();
     }
+    (host, member)
+}
+
+/// An aged group whose member has just left.
+fn emptied(kind: Kind) -> Host {
+    let (mut host, member) = aged(kind);
     member.leave(&mut host);
     host
 }
@@ -408,52 +414,59 @@ fn a_group_that_became_empty_in_the_future_has_the_retention_from_its_load() {
 /// Kafka 4.4 writes the time 0. Kafka 4.3 writes no such record, so that of the last assignment stays.
 #[test]
 fn a_group_that_kafka_has_emptied_has_the_retention_from_its_load() {
-    for writes_record in [true, false] {
-        let mut host = emptied(Kind::Consumer);
-        let (key, value) = host.log.pop().unwrap();
-        let mut record = GroupRecord::decode(&key, value.as_deref()).unwrap();
-        let GroupRecord::ConsumerGroupTargetAssignmentMetadata { value: Some(stored), .. } =
-            &mut record
-        else {
-            panic!("{record:?}")
-        };
-        if writes_record {
-            stored.time = Timestamp::default();
-            let mut value = Vec::new();
-            record.encode_value(&mut value).unwrap();
-            host.log.push((key.clone(), Some(value)));
+    for kind in [Kind::Consumer, Kind::Streams] {
+        for writes_record in [true, false] {
+            let mut host = emptied(kind);
+            let (key, value) = host.log.pop().unwrap();
+            // The time is the only tagged field, after the version and the assignment epoch.
+            let value = value.unwrap();
+            assert_eq!(value[6..9], [1, 0, 8]);
+            if writes_record {
+                host.log.push((key, Some([&value[..6], &[0]].concat())));
+            }
+            host.advance_hours(DAY);
+            host.compact_and_load();
+            assert_expires_in(&mut host, RETENTION, kind);
         }
-        host.advance_hours(DAY);
-        host.compact_and_load();
-        assert_expires_in(&mut host, RETENTION, Kind::Consumer);
     }
 }
 
 #[test]
 fn a_group_whose_members_cannot_be_read_has_the_retention_from_its_load() {
-    let mut host = Host::new(config());
-    let mut member = Member::join(&mut host, Kind::Consumer, GROUP).unwrap();
-    assert_eq!(member.commit(&mut host), ErrorCode::None);
-    for _ in 0..RETENTION {
-        host.advance_hours(1);
-        member.heartbeat(&mut host).unwrap();
-    }
-    for (key, value) in &mut host.log {
-        if key.ends_with(member.id.as_bytes()) {
-            *value = Some(Vec::new());
+    for kind in [Kind::Consumer, Kind::Streams] {
+        let (mut host, member) = aged(kind);
+        for (key, value) in &mut host.log {
+            if key.ends_with(member.id.as_bytes()) {
+                *value = Some(Vec::new());
+            }
         }
+        assert!(host.reload() > 0);
+        assert_eq!(host.coordinator.stats().members, 0);
+        host.advance_hours(RETENTION - 1);
+        assert!(host.coordinator.has_offsets(GROUP), "{kind:?} expires early");
+        host.advance_hours(1);
+        assert_eq!(host.group_count(), 0, "{kind:?} expires late");
     }
-    assert!(host.reload() > 0);
-    assert_eq!(host.group().members.len(), 0);
-    host.advance_hours(RETENTION - 1);
-    assert!(host.coordinator.has_offsets(GROUP));
 }
 
 #[test]
 fn the_first_member_of_an_empty_group_does_not_wait_for_the_assignment_interval() {
-    let mut host = emptied(Kind::Consumer);
-    host.replay(config().with_consumer_assignment_interval_ms(15_000, (0, 15_000)));
-    host.call(|it, env| it.loaded_at(0, 0, env));
-    Member::join(&mut host, Kind::Consumer, GROUP).unwrap();
-    assert_eq!(host.group().members[0].assignment.len(), 2);
+    for kind in [Kind::Consumer, Kind::Streams] {
+        let mut host = emptied(kind);
+        let streams =
+            streams_host::config_without_delays().with_assignment_interval_ms(15_000, (0, 15_000));
+        let config = config().with_consumer_assignment_interval_ms(15_000, (0, 15_000));
+        host.replay(config.with_streams_groups(streams));
+        host.call(|it, env| it.loaded_at(0, 0, env));
+        Member::join(&mut host, kind, GROUP).unwrap();
+        assert_eq!(assigned_partitions(&mut host), 2, "{kind:?}");
+    }
+}
+
+/// How many partitions or active tasks the first member has.
+fn assigned_partitions(host: &mut Host) -> usize {
+    match host.coordinator.describe_streams_group(GROUP) {
+        Ok(group) => group.members[0].assignment.of(TaskRole::Active).len(),
+        Err(_) => host.group().members[0].assignment.len(),
+    }
 }

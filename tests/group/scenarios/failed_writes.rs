@@ -5,6 +5,7 @@ use super::host::{GROUP, Host, REQUEST, commit, join_heartbeat, subscription};
 use super::requests::{error_code, names};
 use crate::streams_host;
 use kafka_coordination::ErrorCode;
+use kafka_coordination::group::streams::StreamsHeartbeat;
 use kafka_coordination::group::{
     ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupProtocol, GroupResponse, JoinGroup,
     LeaveGroup, LeavingMember, SyncGroup,
@@ -27,15 +28,31 @@ fn a_late_timeout_handles_the_earliest_deadline_and_a_close_ends_the_others() {
 
 #[test]
 fn only_a_large_group_backs_off_after_a_rejected_assignment() {
+    let topology = streams_host::topology(1);
+    let config = GroupConfig::default().with_streams_groups(streams_host::config_without_delays());
     for (members, backs_off) in [(5, false), (100, true)] {
-        let mut host = Host::new(GroupConfig::default());
-        for id in &names("m", members) {
-            host.join_consumer(GROUP, id, &["wide"]);
+        for is_streams in [false, true] {
+            let join = |host: &mut Host, id: &str| {
+                if is_streams {
+                    let join =
+                        StreamsHeartbeat { group_id: GROUP, ..streams_host::join(id, &topology) };
+                    host.call(|it, env| it.streams_heartbeat(REQUEST, &join, env));
+                } else {
+                    host.join_consumer(GROUP, id, &["in-0"]);
+                }
+            };
+            let mut host = Host::new(config.clone());
+            for id in &names("m", members) {
+                join(&mut host, id);
+            }
+            host.create_topic("in-0", 100);
+            host.create_topic("log-0", 100);
+            host.writes_until_failure = 0;
+            join(&mut host, "m-0");
+            host.call(|it, env| {
+                assert_eq!(it.inspect().end_rebalance_backoff(GROUP, env), backs_off);
+            });
         }
-        host.create_topic("wide", 100);
-        host.writes_until_failure = 0;
-        host.join_consumer(GROUP, "m-0", &["wide"]);
-        host.call(|it, env| assert_eq!(it.inspect().end_rebalance_backoff(GROUP, env), backs_off));
     }
 }
 
