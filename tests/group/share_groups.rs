@@ -338,6 +338,7 @@ impl Model {
             }
             Operation::Wait(ms) => {
                 self.host.now += ms;
+                let overdue = self.sessions_ending_by(self.host.now);
                 while self
                     .host
                     .shard
@@ -345,6 +346,10 @@ impl Model {
                     .is_some_and(|it| it.as_millis() <= self.host.now)
                 {
                     self.host.run(|shard, env| shard.handle_timeout(env));
+                }
+                if self.host.refuses {
+                    let retried = self.sessions_ending_by(self.host.now + 500);
+                    assert!(retried >= overdue, "a rejected removal is retried late");
                 }
             }
             Operation::Reload => {
@@ -361,6 +366,11 @@ impl Model {
         }
         self.host.shard.configure("g", self.settings, StreamsSettings::default());
         self.host.run(|_, _| {});
+    }
+
+    fn sessions_ending_by(&mut self, ms: i64) -> usize {
+        let inspect = self.host.shard.coordinator().inspect();
+        inspect.share_sessions().filter(|it| it.2.unwrap().as_millis() <= ms).count()
     }
 
     /// Checks invariant 3 for the last request, if it has joined the member and is committed.

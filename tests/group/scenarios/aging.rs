@@ -1,7 +1,8 @@
 //! A coordinator over many retentions, while clients come and go and its records are loaded again.
 
-use super::classic_client::join_request;
-use super::host::{GROUP, Host, REQUEST, join_heartbeat, subscription};
+use super::classic_client::{call_without_appending, join_request};
+use super::host::{GROUP, Host, REQUEST, commit, join_heartbeat, subscription};
+use super::regexes::resolve;
 use super::requests::{error_code, offset};
 use crate::seed::seeds;
 use crate::streams_host;
@@ -43,7 +44,7 @@ enum Kind {
 
 const KINDS: [Kind; 3] = [Kind::Classic, Kind::Consumer, Kind::Streams];
 
-/// The only member of its group. It consumes the topic "a".
+/// A member that consumes the topic "a".
 #[derive(Debug)]
 struct Member {
     kind: Kind,
@@ -64,8 +65,12 @@ fn config() -> GroupConfig {
 }
 
 impl Member {
+    fn new(kind: Kind, group_id: &str, id: &str) -> Self {
+        Self { kind, group_id: group_id.into(), id: id.into(), epoch: 0 }
+    }
+
     fn join(host: &mut Host, kind: Kind, group_id: &str) -> Result<Self, ErrorCode> {
-        let mut member = Self { kind, group_id: group_id.into(), id: "m".into(), epoch: 0 };
+        let mut member = Self::new(kind, group_id, "m");
         if kind == Kind::Classic {
             member.join_classic(host)?;
         } else {
@@ -99,9 +104,9 @@ impl Member {
     }
 
     /// Outside a classic group, this joins with the epoch 0, and leaves with -1.
-    fn heartbeat(&mut self, host: &mut Host) -> Result<(), ErrorCode> {
+    fn send_heartbeat(&self, host: &mut Host) -> Vec<GroupResponse> {
         let (group_id, member_id, member_epoch) = (&*self.group_id, &*self.id, self.epoch);
-        let responses = host.call(|groups, env| match self.kind {
+        host.call(|groups, env| match self.kind {
             Kind::Classic => {
                 let request =
                     Heartbeat { group_id, member_id, instance_id: None, generation: member_epoch };
@@ -109,7 +114,8 @@ impl Member {
             }
             Kind::Consumer => {
                 let join = join_heartbeat(member_id, &["a"]);
-                let request = ConsumerHeartbeat { group_id, member_epoch, ..join };
+                let owned = join.owned.filter(|_| member_epoch == 0);
+                let request = ConsumerHeartbeat { group_id, member_epoch, owned, ..join };
                 groups.consumer_heartbeat(REQUEST, &request, env);
             }
             Kind::Streams => {
@@ -121,7 +127,11 @@ impl Member {
                 };
                 groups.streams_heartbeat(REQUEST, &StreamsHeartbeat { group_id, ..request }, env);
             }
-        });
+        })
+    }
+
+    fn heartbeat(&mut self, host: &mut Host) -> Result<(), ErrorCode> {
+        let responses = self.send_heartbeat(host);
         match &*responses {
             [GroupResponse::Heartbeat(result)] => result.map_err(|error| error.code())?,
             [GroupResponse::ConsumerGroupHeartbeat(result)] => {
@@ -387,6 +397,154 @@ fn a_rejected_write_does_not_change_when_an_empty_group_expires() {
         host.advance_hours(RETENTION - DAY);
         host.writes_until_failure = usize::MAX;
         assert_expires_in(&mut host, 1, kind);
+    }
+}
+
+/// A request of another client than the group's member.
+#[derive(Clone, Copy, Debug)]
+enum Input {
+    Join(Kind),
+    Commit { producer_id: Option<i64> },
+    DeleteOffsets,
+    DeleteGroup,
+}
+
+impl Input {
+    /// No rollback undoes a classic member's join of a classic group, so that is left out.
+    fn all(kind: Kind) -> impl Iterator<Item = Self> {
+        let joins = KINDS.into_iter().filter(move |&it| [it, kind] != [Kind::Classic; 2]);
+        let commits = [None, Some(1)].map(|producer_id| Self::Commit { producer_id });
+        joins.map(Self::Join).chain(commits).chain([Self::DeleteOffsets, Self::DeleteGroup])
+    }
+
+    fn send(self, host: &mut Host) {
+        match self {
+            Self::Join(Kind::Classic) => host.join("j", &["a"], &[]),
+            Self::Join(kind) => _ = Member::new(kind, GROUP, "o").send_heartbeat(host),
+            Self::Commit { producer_id } => {
+                host.commit_offsets(GROUP, producer_id, &[offset("a", 0)]);
+            }
+            Self::DeleteOffsets => {
+                host.call(|it, env| it.delete_offsets(REQUEST, GROUP, &[("a", 0)], env));
+            }
+            Self::DeleteGroup => _ = host.call(|it, env| it.delete_groups(REQUEST, &[GROUP], env)),
+        }
+    }
+}
+
+/// The log rejects all that `inputs` and the timers of the following `ms` have written.
+fn reject_after(host: &mut Host, ms: i32, inputs: impl FnOnce(&mut Host)) {
+    let write = call_without_appending(host, commit("other", [0]));
+    inputs(host);
+    host.advance(ms);
+    host.call(|it, env| it.appended(write, Err(ErrorCode::NotEnoughReplicas), env));
+}
+
+#[test]
+fn an_empty_group_expires_on_time_whatever_is_rolled_back() {
+    for kind in KINDS {
+        let check = |host: &Host, from: i32, until: i32| {
+            for input in Input::all(kind) {
+                println!("{input:?} is in flight from hour {from} to {until}");
+                let mut host = host.clone();
+                host.advance_hours(from);
+                reject_after(&mut host, (until - from) * HOUR_MS, |host| input.send(host));
+                assert_expires_in(&mut host, (RETENTION - until).max(1), kind);
+            }
+        };
+        let mut host = emptied(kind);
+        check(&host, DAY, DAY + SESSION);
+        check(&host, RETENTION - 1, RETENTION);
+        // From here on, the offset is not due before its group.
+        host.call(commit(GROUP, [0]));
+        check(&host, DAY, RETENTION);
+        // After a skipped record, the stored time of the group does not count.
+        host.log.push((vec![0xff; 4], None));
+        assert_eq!(host.reload(), 1);
+        check(&host, DAY, DAY);
+        check(&host, RETENTION - 1, RETENTION);
+    }
+}
+
+#[track_caller]
+fn assert_removes_member_in(host: &mut Host, ms: i32) {
+    let members = host.coordinator.stats().members;
+    host.advance(ms - 1);
+    assert_eq!(host.coordinator.stats().members, members, "removed early");
+    host.advance(1);
+    assert_eq!(host.coordinator.stats().members, members - 1, "removed late");
+}
+
+#[test]
+fn a_member_is_removed_on_time_whatever_is_rolled_back() {
+    let sessions = KINDS.map(|kind| (kind, false, SESSION * HOUR_MS));
+    let revocations = [(Kind::Consumer, true, 60_000), (Kind::Streams, true, 300_000)];
+    for (kind, revokes, timeout_ms) in sessions.into_iter().chain(revocations) {
+        let (mut host, mut member) = aged(kind);
+        if revokes {
+            Member::new(kind, GROUP, "n").heartbeat(&mut host).unwrap();
+            member.heartbeat(&mut host).unwrap();
+        }
+        for input in Input::all(kind) {
+            println!("{kind:?}, {timeout_ms} ms, {input:?}");
+            let mut host = host.clone();
+            reject_after(&mut host, timeout_ms / 2, |host| {
+                // The new partition changes the members' targets.
+                host.add_partition();
+                input.send(host);
+            });
+            assert_removes_member_in(&mut host, timeout_ms / 2);
+        }
+        if kind != Kind::Classic {
+            // The removal itself is rejected.
+            host.advance(timeout_ms - 1);
+            reject_after(&mut host, 1, |_| {});
+            assert_removes_member_in(&mut host, 500);
+        }
+    }
+}
+
+#[test]
+fn a_rolled_back_leave_hides_neither_a_later_heartbeat_nor_a_new_partition() {
+    for kind in [Kind::Consumer, Kind::Streams] {
+        let (mut host, mut member) = aged(kind);
+        let leaving = Member { epoch: -1, ..Member::new(kind, GROUP, "m") };
+        reject_after(&mut host, HOUR_MS, |host| {
+            leaving.send_heartbeat(host);
+            Member::new(kind, GROUP, "m").send_heartbeat(host);
+        });
+        assert_removes_member_in(&mut host.clone(), (SESSION - 1) * HOUR_MS);
+        member.heartbeat(&mut host).unwrap();
+        reject_after(&mut host, 0, |host| {
+            leaving.send_heartbeat(host);
+            Input::DeleteGroup.send(host);
+            host.add_partition();
+        });
+        member.heartbeat(&mut host).unwrap();
+        assert_eq!(assigned_partitions(&mut host), 3, "{kind:?}");
+    }
+}
+
+#[test]
+fn a_regex_is_refreshed_on_time_whatever_is_rolled_back() {
+    let assert_resolves_in = |host: &mut Host, ms: i32| {
+        let before = host.regex_resolutions;
+        for (ms, resolutions) in [(ms - 1, before), (1, before + 1)] {
+            host.advance(ms);
+            assert_eq!(host.join_with_regex(GROUP, "m", "a.*"), ErrorCode::None);
+            assert_eq!(host.regex_resolutions, resolutions);
+        }
+    };
+    for input in Input::all(Kind::Consumer) {
+        println!("{input:?}");
+        let mut host = Host::new(config());
+        host.join_with_regex(GROUP, "m", "a.*");
+        resolve(&mut host);
+        reject_after(&mut host, 599_000, |host| input.send(host));
+        assert_resolves_in(&mut host, 1_001);
+        reject_after(&mut host, 1_000, resolve);
+        reject_after(&mut host, 1_000, |host| input.send(host));
+        assert_resolves_in(&mut host, 9_000);
     }
 }
 
