@@ -279,9 +279,9 @@ fn code_to_copy_imports_kafka_protocol_through_wire() {
     }
     for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("examples")).unwrap() {
         let example = entry.unwrap().path();
-        let files = if example.is_file() {
+        let files = if example.extension().is_some_and(|extension| extension == "rs") {
             vec![(example.clone(), fs::read_to_string(&example).unwrap())]
-        } else if example.join("Cargo.toml").exists() {
+        } else if !example.is_dir() || example.join("Cargo.toml").exists() {
             // A package names the version in its own manifest.
             continue;
         } else {

@@ -25,6 +25,6 @@ jobs:
           persist-credentials: false
       - run: cargo run --locked -p kafka-coordination-tour
       - run: >-
-          cargo test --locked --no-fail-fast --lib --test fetch --test producer --test "kraft*"
+          cargo test --locked --no-fail-fast --features wire --lib --test fetch --test producer --test "kraft*"
           --test simulation --test "group*" --test "topology*" --test conformance
       - run: cargo test --locked -p kafka-coordination-test-broker

@@ -318,10 +318,11 @@ def crowd_nodes_with_few_files(report: Report, servers: Servers) -> None:
             clients[id] = wait("the node listens", partial(unless_refused, connect))
             for _ in range(FEW_FILES):
                 connect()
+        wait("each node refuses clients, and names `ulimit -n`", lambda: all(it() for it in warnings))
         leader = wait("a crowded leader acknowledges a write", write)
         servers.processes[leader].kill()
         wait("its crowded successor does too", write)
-    report.check(f"with {FEW_FILES} files, each node refuses clients and names `ulimit -n`", all(it() for it in warnings))
+    servers.check_topics(report, f"after too many clients for {FEW_FILES} files")
     servers.start(leader)
 
 
