@@ -253,7 +253,7 @@ impl<K: GroupType> ModernGroup<K> {
     /// Sets `empty_since` for a group that may have become empty, or was loaded or restored. After
     /// a load that has skipped records, a group may only seem empty, so its stored time is not used.
     pub(in crate::group) fn start_retention(&mut self, time: Timestamp, has_all_records: bool) {
-        // A rollback does not start the retention again.
+        // After a rollback, the current time would start the retention again.
         let time = self.empty_since.unwrap_or(time);
         // Kafka 4.4 stores 0. Kafka 4.3 leaves the record of the last assignment, whose time may be
         // long before the last member left. That leave has raised only the group epoch.
