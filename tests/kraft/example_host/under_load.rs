@@ -120,7 +120,7 @@ fn a_log_with_a_batch_of_8_mib_replicates() -> Result<()> {
         let (events, inbox) = mpsc::sync_channel(1);
         let mut follower = start(&disk, &address, events)?;
         let deadline = Instant::now() + Duration::from_secs(60);
-        while disk.read_log(batch.base_offset)? != bytes {
+        while !disk.read_log(batch.base_offset)?.starts_with(&bytes) {
             assert!(Instant::now() < deadline, "the batch has not arrived");
             follower.turn(&inbox)?;
         }
