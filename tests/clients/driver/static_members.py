@@ -35,7 +35,8 @@ def restarts(report: Report, _broker: object, launcher: Launcher) -> None:
 
     def settle(when: str, *batches: Batch) -> object:
         """Returns the group epoch and the partitions of each member."""
-        check_balance(report, when, "each partition has an owner", group, *((it.topic, it.partitions) for it in batches))
+        topics = [(it.topic, it.partitions) for it in batches]
+        check_balance(report, when, "each partition has an owner", group, *topics)
         return members[JAVA].do("epoch"), {kind.name: member.assignment() for kind, member in members.items()}
 
     for kind in (JAVA, CONFLUENT):
