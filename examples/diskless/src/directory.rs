@@ -176,7 +176,7 @@ fn tolerate<T>(kinds: &[ErrorKind], result: io::Result<T>) -> io::Result<Option<
     }
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
@@ -191,6 +191,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(unix), ignore = "only Unix identifies a directory by its inode")]
     fn a_directory_that_was_moved_away_fails_until_it_is_back() {
         with_store(|folder, directory| {
             let (path, moved) = (folder.join("store"), folder.join("moved"));
