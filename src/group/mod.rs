@@ -55,7 +55,6 @@
 //! # Example: the first member joins a classic group
 //!
 //! ```
-//! use bytes::Bytes;
 //! use kafka_coordination::group::{
 //!     ClassicGroupError, GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupProtocol,
 //!     GroupResponse, Heartbeat, JoinGroup, MemberAssignment, SyncGroup,
@@ -111,7 +110,7 @@
 //! groups.loaded_at(end_offset, end_offset, env);
 //!
 //! // A client joins. It receives a member id, and re-joins with that id.
-//! let metadata = Bytes::from_static(b"what the client subscribes to");
+//! let metadata = "what the client subscribes to".into();
 //! let join = JoinGroup {
 //!     version: 9,
 //!     group_id: "billing",
@@ -142,7 +141,7 @@
 //! assert_eq!((joined.generation, joined.members.len()), (1, 1));
 //!
 //! // The client is the group leader, so it sends the assignments of all members.
-//! let assignment = Bytes::from_static(b"all partitions");
+//! let assignment = "all partitions".into();
 //! let sync = SyncGroup {
 //!     group_id: "billing",
 //!     member_id,
