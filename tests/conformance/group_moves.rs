@@ -13,7 +13,7 @@ use crate::group_protocol;
 use crate::group_records;
 use crate::image::topic_id;
 use crate::pins;
-use crate::runner::{GOLDEN_DIR, Outcome, VectorSuite};
+use crate::runner::{Outcome, VectorSuite, named_scenario};
 use defects::Step;
 use kafka::KafkaState;
 use kafka_coordination::group::offsets::{
@@ -435,9 +435,7 @@ impl Replay {
 /// lets it inherit from the classic member that it replaces.
 #[test]
 fn an_inherited_setting_is_recognised() {
-    let vectors = std::fs::read_to_string(format!("{GOLDEN_DIR}/group_moves/cases.jsonl")).unwrap();
-    let line = vectors.lines().find(|it| it.contains("\"upgrade_by_a_static_member\"")).unwrap();
-    let mut scenario: Value = serde_json::from_str(line).unwrap();
+    let mut scenario = named_scenario("group_moves/cases.jsonl", "upgrade_by_a_static_member");
     let steps = scenario["steps"].as_array_mut().unwrap();
     let join = steps.iter_mut().find(|step| step["op"] == "consumer_heartbeat").unwrap();
     join.as_object_mut().unwrap().remove("subscribed_topic_names");

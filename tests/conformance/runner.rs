@@ -69,7 +69,7 @@ impl fmt::Display for ScenarioCounts {
 const EXTRA_VECTORS_ENV_VAR: &str = "CONFORMANCE_VECTORS";
 
 /// The repository's own vectors.
-pub(crate) const GOLDEN_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden");
+const GOLDEN_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden");
 
 /// The maximum number of failures that are printed.
 const MAX_REPORTED_FAILURES: usize = 20;
@@ -78,6 +78,13 @@ const MAX_REPORTED_FAILURES: usize = 20;
 fn vector_roots() -> impl Iterator<Item = PathBuf> {
     std::iter::once(PathBuf::from(GOLDEN_DIR))
         .chain(std::env::var_os(EXTRA_VECTORS_ENV_VAR).map(PathBuf::from))
+}
+
+/// The scenario with this name in a file of the repository's own vectors.
+pub(crate) fn named_scenario(file: &str, name: &str) -> Value {
+    let vectors = fs::read_to_string(Path::new(GOLDEN_DIR).join(file)).unwrap();
+    let line = vectors.lines().find(|line| line.contains(&format!("\"{name}\""))).unwrap();
+    serde_json::from_str(line).unwrap()
 }
 
 /// The folders that have vectors, under all roots.

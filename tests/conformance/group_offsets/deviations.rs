@@ -5,11 +5,10 @@ use super::Replay;
 use crate::fields::{Fields, check_eq};
 use crate::group_deviations::{FRESH_COMMIT, array_items, expected};
 use crate::pins::{self, Recording};
-use crate::runner::GOLDEN_DIR;
+use crate::runner::named_scenario;
 use kafka_coordination::{Monotonic, Timestamp};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::fs;
 
 impl Replay<'_> {
     /// Whether Kafka deletes offsets of an empty classic group in this step, less than `retention_ms`
@@ -52,9 +51,8 @@ impl Replay<'_> {
 /// No vector of the repository has this case, so one is changed: its group is empty before the commit.
 #[test]
 fn the_sweep_of_a_fresh_commit_is_recognised() {
-    let vectors = fs::read_to_string(format!("{GOLDEN_DIR}/group_offsets/rules.jsonl")).unwrap();
-    let line = vectors.lines().find(|it| it.contains("expiry_classic_waits_from_empty")).unwrap();
-    let mut scenario: Value = serde_json::from_str(line).unwrap();
+    let mut scenario =
+        named_scenario("group_offsets/rules.jsonl", "expiry_classic_waits_from_empty");
     let steps = scenario["steps"].as_array_mut().unwrap();
     steps.retain(|step| step["op"] != "sweep" || step["expect"]["records"] != json!([]));
     let [_, commit, emptied, sweep] = &mut **steps else { panic!("{steps:?}") };
