@@ -435,7 +435,8 @@ impl Replay {
 /// lets it inherit from the classic member that it replaces.
 #[test]
 fn an_inherited_setting_is_recognised() {
-    let mut scenario = named_scenario("group_moves/cases.jsonl", "upgrade_by_a_static_member");
+    let mut scenario =
+        named_scenario("group_moves/cases.jsonl", "upgrade_by_a_static_member").unwrap();
     let steps = scenario["steps"].as_array_mut().unwrap();
     let join = steps.iter_mut().find(|step| step["op"] == "consumer_heartbeat").unwrap();
     join.as_object_mut().unwrap().remove("subscribed_topic_names");

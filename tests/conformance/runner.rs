@@ -4,6 +4,7 @@ use crate::fields::Fields;
 use crate::pins::{self, FilePin, Recording};
 use serde_json::Value;
 use std::cell::RefCell;
+use std::error::Error;
 use std::fmt;
 use std::fs;
 use std::io::Write;
@@ -81,10 +82,10 @@ fn vector_roots() -> impl Iterator<Item = PathBuf> {
 }
 
 /// The scenario with this name in a file of the repository's own vectors.
-pub(crate) fn named_scenario(file: &str, name: &str) -> Value {
-    let vectors = fs::read_to_string(Path::new(GOLDEN_DIR).join(file)).unwrap();
-    let line = vectors.lines().find(|line| line.contains(&format!("\"{name}\""))).unwrap();
-    serde_json::from_str(line).unwrap()
+pub(crate) fn named_scenario(file: &str, name: &str) -> Result<Value, Box<dyn Error>> {
+    let vectors = fs::read_to_string(Path::new(GOLDEN_DIR).join(file))?;
+    let line = vectors.lines().find(|line| line.contains(&format!("\"{name}\"")));
+    Ok(serde_json::from_str(line.ok_or("no such scenario")?)?)
 }
 
 /// The folders that have vectors, under all roots.

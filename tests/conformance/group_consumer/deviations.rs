@@ -92,7 +92,8 @@ impl Replay {
 fn a_failure_of_an_inherited_assignor_is_recognised() {
     let replay_with = |assignor: Option<&str>| {
         let mut scenario =
-            named_scenario("group_consumer/cases.jsonl", "a_static_member_comes_back_changed");
+            named_scenario("group_consumer/cases.jsonl", "a_static_member_comes_back_changed")
+                .unwrap();
         let steps = scenario["steps"].as_array_mut().unwrap();
         let join = steps.iter_mut().find(|step| step["request"]["member_id"] == "B").unwrap();
         join["request"]["server_assignor"] = assignor.into();

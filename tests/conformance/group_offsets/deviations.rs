@@ -52,7 +52,7 @@ impl Replay<'_> {
 #[test]
 fn the_sweep_of_a_fresh_commit_is_recognised() {
     let mut scenario =
-        named_scenario("group_offsets/rules.jsonl", "expiry_classic_waits_from_empty");
+        named_scenario("group_offsets/rules.jsonl", "expiry_classic_waits_from_empty").unwrap();
     let steps = scenario["steps"].as_array_mut().unwrap();
     steps.retain(|step| step["op"] != "sweep" || step["expect"]["records"] != json!([]));
     let [_, commit, emptied, sweep] = &mut **steps else { panic!("{steps:?}") };
