@@ -96,9 +96,11 @@ impl Directory {
 
     /// A put that is still running then fails, and is repeated.
     pub(crate) fn remove_staging_files(&self) -> io::Result<()> {
+        use ErrorKind::{InvalidFilename, NotADirectory, PermissionDenied};
         for folder in fs::read_dir(&self.path)? {
-            // The directory may have entries of others, such as `lost+found`.
-            let foreign = [ErrorKind::NotADirectory, ErrorKind::PermissionDenied];
+            // The directory may have entries of others, such as `lost+found`. Under Wine, listing a
+            // file gives `InvalidFilename`.
+            let foreign = [InvalidFilename, NotADirectory, PermissionDenied];
             for file in tolerate(&foreign, fs::read_dir(folder?.path()))?.into_iter().flatten() {
                 let file = file?;
                 if file.file_name().to_str().is_some_and(is_staging_file) {
