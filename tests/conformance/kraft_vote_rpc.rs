@@ -8,7 +8,7 @@ use crate::kraft_quorum::{normalised, state_value};
 use crate::kraft_quorum_state::election_state;
 use crate::pins;
 use crate::quorum::{endpoints, key_value, optional_directory, voters};
-use crate::runner::{Outcome, VectorSuite};
+use crate::runner::{Outcome, VectorSuite, named_scenario};
 use crate::value::optional_integer;
 use host::Host;
 use kafka_coordination::kraft::inside::EpochState;
@@ -371,12 +371,11 @@ impl ExpectedState {
 /// this cuts one short, and adds the step in which Kafka becomes unattached without a timeout.
 #[test]
 fn a_vector_diverges_where_a_replica_acts_on_its_uncommitted_removal() {
-    let vectors = include_str!(concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/golden/kraft_vote_rpc/handmade.jsonl"
-    ));
-    let line = vectors.lines().find(|line| line.contains("remove voter: the leader itself"));
-    let mut scenario: Value = serde_json::from_str(line.unwrap()).unwrap();
+    let mut scenario = named_scenario(
+        "kraft_vote_rpc/handmade.jsonl",
+        "remove voter: the leader itself, resigns after commit",
+    )
+    .unwrap();
     let steps = scenario["ops"].as_array_mut().unwrap();
     steps.truncate(steps.iter().position(|step| step["state"]["is_observer"] == true).unwrap() + 1);
     let vote = json!({
