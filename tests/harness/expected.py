@@ -130,6 +130,9 @@ STOPPED_CONTROLLERS = [
     r"Renouncing the leadership due to a metadata log event",
     # A former leader truncates what was not committed.
     r"Detected non-monotonic update of fetch offset",
+    # Kafka sends a fetch response from the log's file, so that truncation also ends a response that is not sent yet.
+    r"listenerType=CONTROLLER.* closing connection\n"
+    r"\S+\.KafkaException: Size of FileRecords .*/__cluster_metadata-0/\d+\.log has been truncated during write",
     # Kafka closes some clients twice when it shuts down.
     r"Attempting to close NetworkClient that has already been closed",
     # A controller of Kafka's drops its features before it has handled the last requests.
