@@ -128,6 +128,7 @@ class Controller(Node):
     def __init__(self, site: Site, node_id: int, configs: Configs) -> None:
         super().__init__(site, node_id)
         self._configs = configs
+        self.session_seconds = int(configs.get("broker.session.timeout.ms", 9000)) / 1000
 
     def format(self, *options: str) -> None:
         self._kafka("controller", "CONTROLLER", self._configs)

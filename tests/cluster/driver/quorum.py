@@ -2,6 +2,7 @@
 
 import random
 import signal
+import time
 from dataclasses import dataclass
 
 import java
@@ -56,6 +57,10 @@ def await_service(cluster: Cluster, rng: random.Random) -> None:
     broker, retention = rng.choice([it for it in cluster.brokers if not it.is_kafka]), rng.randrange(10**9, 10**10)
     if error := wire.set_topic_config(cluster.connect(broker), "numbers", "retention.ms", retention, seconds=28):
         raise Died(f"broker {broker.id} responds to a forwarded request with the error {error}")
+    # Either kind of broker may ask a hung controller for the new leader until its session has expired. Nothing shows
+    # that before the broker is fenced, and the move fails if that happens during it. A controller checks the sessions
+    # eight times in each timeout, so by then it has fenced each late broker, and `await_in_sync` waits for those.
+    time.sleep(1.25 * cluster.controllers[0].session_seconds)
     # Each broker learns of this move only if it follows the metadata log of that controller.
     leader = cluster.await_in_sync().partitions["numbers", 0].leader
     cluster.move_leadership(rng.choice([it for it in cluster.brokers if it.id != leader]), "numbers")
