@@ -165,12 +165,12 @@ impl Disk {
     }
 
     /// The state that a replica recovers from this disk. A log that ends before the latest snapshot
-    /// starts at the snapshot's end.
+    /// starts at the snapshot's end, also if it is empty, as in Kafka's `truncateToLatestSnapshot`.
     pub(crate) fn open(&mut self, bug: Option<InjectedBug>) -> Storage {
         let epoch = self.log.last().map_or(0, |batch| batch.epoch);
         let end = OffsetAndEpoch::new(self.end_offset(), epoch);
         let latest = self.snapshots.last_key_value().map(|(id, _)| *id);
-        if let Some(latest) = latest.filter(|latest| *latest > end && !self.log.is_empty()) {
+        if let Some(latest) = latest.filter(|latest| *latest > end) {
             self.truncate_fully_and_start_at(latest);
         }
         let mut log = LogIndex::new();

@@ -184,6 +184,37 @@ fn a_replica_in_a_later_epoch_than_its_leader_can_fetch_again() {
     }
 }
 
+/// A replica that catches up applies committed batches before it has flushed them, so its snapshot
+/// can outlive its whole log.
+#[test]
+fn a_replica_restarts_at_its_snapshot_if_a_crash_empties_its_log() {
+    let observer = 3;
+    let config = ScenarioConfig { max_flush_ms: 100, ..ScenarioConfig::fault_free() };
+    let mut cluster = Cluster::with_config(config, Rng::new(1), None, false);
+    cluster.run_until(5_000).expect("it is valid");
+    cluster.lose_disk(observer).expect("it is valid");
+    cluster.start(observer).expect("it starts");
+    let mut now = 5_000;
+    while cluster.nodes[observer].disk.log.is_empty() && now < 10_000 {
+        now += 1;
+        cluster.run_until(now).expect("it is valid");
+    }
+    cluster.make_snapshot(observer, false).expect("it is valid");
+
+    let disk = &mut cluster.nodes[observer].disk;
+    let snapshot = *disk.snapshots.keys().next_back().expect("it has made a snapshot");
+    disk.drop_last_batches(disk.unflushed_batches());
+    assert_eq!(disk.end_offset(), 0);
+    cluster.crash(observer).expect("it is valid");
+    cluster.start(observer).expect("it starts");
+    let log = cluster.nodes[observer].replica.as_ref().expect("node is up").log();
+    assert_eq!((log.start_offset(), log.end()), (snapshot.offset, snapshot));
+
+    let committed = cluster.safety.committed_offset();
+    cluster.run_until(15_000).expect("it is valid");
+    assert!(cluster.nodes[observer].state_machine.next_offset > committed);
+}
+
 #[test]
 fn scripted_scenarios_hit_the_coverage_points_that_no_seed_hits() {
     let mut coverage = Coverage::default();
