@@ -237,6 +237,20 @@ fn invariants_hold_in_rare_cases() {
     run(&operations, Fault::None, MigrationPolicy::Upgrade);
 }
 
+/// GN-11: after these steps of the wall clock, a regex could be refreshed in just the round in which
+/// its group must be steady.
+#[test]
+fn a_group_with_a_regex_is_steady_after_a_step_of_the_wall_clock() {
+    use Op::{ChangeTopic, Converge, DeleteTopic, Failover, SkewWallClock, Subscribe};
+    let restart = Op::RollingRestart(144, 206, 10_196_524_399_778_130_640);
+    let cases: [(i16, &[Op]); 3] =
+        [(-5_435, &[]), (-5_420, &[DeleteTopic(1)]), (470, &[ChangeTopic(2), Failover(0)])];
+    for (skew, changes) in cases {
+        let resolve = [SkewWallClock(skew), Subscribe(2, 81), restart, Converge];
+        run(&[&resolve, changes].concat(), Fault::None, MigrationPolicy::Bidirectional);
+    }
+}
+
 /// Tests the checker: each injected fault violates an invariant.
 #[test]
 fn injected_faults_are_detected() {

@@ -21,7 +21,7 @@ use crate::mixed_protocols::snapshot::{Snapshot, groups};
 use crate::outage::{self, Outage};
 use kafka_coordination::group::{
     GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse, GroupWrite,
-    GroupWriteKind, MigrationPolicy,
+    GroupWriteKind, MigrationPolicy, RegexRefresh,
 };
 use kafka_coordination::group_record::{
     ConsumerGroupMetadataValue, ConsumerGroupTargetAssignmentMetadataValue, GroupRecord,
@@ -174,6 +174,8 @@ pub(crate) struct Simulation {
     last_topic_id: u128,
     now: i64,
     clock_skew_ms: i64,
+    /// The most that the wall clock was ahead when a resolution of regexes began.
+    max_resolution_skew_ms: i64,
     log: Vec<Entry>,
     /// The length of the log when the groups were last compared with it.
     compared_log_end: usize,
@@ -221,8 +223,12 @@ impl Simulation {
         active_groups: &'static [&'static str],
         hash_seed: u64,
     ) -> Self {
+        // The periodic refresh writes although nothing has changed, and would hide a missed one. A
+        // day is longer than a run with its steps of the wall clock. `aging` tests that refresh.
+        let regex_refresh = RegexRefresh::default().with_interval_ms(86_400_000).unwrap();
         let config = GroupConfig::default()
             .with_hash_seed(hash_seed)
+            .with_consumer_expression_refresh(regex_refresh)
             .with_initial_rebalance_delay_ms(500)
             .with_consumer_migration_policy(policy)
             .with_consumer_session_timeout_ms(SESSION_TIMEOUT_MS, (1_000, 60_000))
@@ -241,6 +247,7 @@ impl Simulation {
             last_topic_id: 0,
             now: 1_000_000,
             clock_skew_ms: 0,
+            max_resolution_skew_ms: 0,
             log: Vec::new(),
             compared_log_end: 0,
             uncommitted_end_offsets: Vec::new(),
@@ -350,6 +357,8 @@ impl Simulation {
                 }
                 GroupOutput::Respond { request, response } => responses.push((request, response)),
                 GroupOutput::ResolveRegexes { group_id, regexes, .. } => {
+                    self.max_resolution_skew_ms =
+                        self.max_resolution_skew_ms.max(self.clock_skew_ms);
                     self.regex_resolutions.push_back(self.look_up(group_id, regexes));
                 }
                 other => panic!("{other:?}"),
