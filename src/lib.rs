@@ -3,7 +3,8 @@
 //! A broker without this logic stores a retried batch twice, lets two consumers of a group read the
 //! same records, or shows the records of an aborted transaction. This crate has Kafka's rules
 //! against that. Responses and encoded bytes match Apache Kafka 4.4.0. Where the crate differs on
-//! purpose, the docs have a *Deviation* note with the reason.
+//! purpose, the docs have a *Deviation* note with the reason. Nothing in this crate has run in
+//! production.
 //!
 //! The *host* is the broker that embeds this crate. It owns sockets, files, threads and clocks, and
 //! calls plain methods; the crate makes the decisions. Everything that a decision depends on is an
@@ -75,33 +76,55 @@
 //!
 //! # The state machines
 //!
-//! Each state machine is also useful alone. Its module page has a runnable example, with
-//! [`ManualClock`] and [`SeededRandom`] in place of a broker's clock and secure random generator.
+//! Each state machine is also useful alone. Its module page has a runnable example, with fixed
+//! times and [`SeededRandom`] in place of a broker's clock and secure random generator.
 //!
-//! | module | decides | start at | Kafka's classes |
-//! | --- | --- | --- | --- |
-//! | [`fetch`] | which partitions a fetch reads and which its response includes; fetch sessions and their eviction; the client side of a session | [`FetchCache`](fetch::FetchCache) | `FetchManager`, `FetchSession`, `FetchSessionCacheShard`, `FetchSessionHandler` |
-//! | [`producer`] | whether a batch is new, a duplicate or invalid; open transactions, the last stable offset, producer expiration, snapshots | [`ProducerStates`](producer::ProducerStates) | `ProducerStateManager`, `ProducerAppendInfo` |
-//! | [`log`] | when a segment rolls; its offset and time indexes; what retention deletes and compaction keeps | [`Segment`](log::Segment), [`CleaningPlan`](log::CleaningPlan) | `LogSegment`, `UnifiedLog`, `Cleaner` |
-//! | [`kraft`] | the voters, the leader and the high watermark of the metadata quorum | [`Replica`](kraft::Replica) | `KafkaRaftClient`, `QuorumState`, `LeaderState`, `VoterSet`, `KRaftControlRecordStateMachine` |
-//! | [`group`] | the members of classic, consumer, streams and share groups, their assignments and committed offsets, and when a metadata change rebalances a group | [`GroupCoordinator`](group::GroupCoordinator) | `GroupMetadataManager`, `OffsetMetadataManager`, `ClassicGroup`, `ConsumerGroup` |
-//! | [`topology`] | the stored topology epoch of a streams group, despite crashes and concurrent requests | [`TopologyManager`](topology::TopologyManager) | `StreamsGroupTopologyDescriptionManager`, `StreamsGroupTopologyDescriptionBackoff` |
-//! | [`transaction`] | which transaction a producer is in, how it ends, and which partitions still need its marker | [`TransactionCoordinator`](transaction::TransactionCoordinator) | `TransactionCoordinator`, `TransactionStateManager`, `TransactionMarkerChannelManager` |
+//! | module | decides | start at |
+//! | --- | --- | --- |
+//! | [`fetch`] | which partitions a fetch reads and which its response includes; fetch sessions and their eviction; the client side of a session | [`FetchCache`](fetch::FetchCache) |
+//! | [`producer`] | whether a batch is new, a duplicate or invalid; open transactions, the last stable offset, producer expiration, snapshots | [`ProducerStates`](producer::ProducerStates) |
+//! | [`log`] | when a segment rolls; its offset and time indexes; what retention deletes and compaction keeps | [`Segment`](log::Segment), [`CleaningPlan`](log::CleaningPlan) |
+//! | [`kraft`] | the voters, the leader and the high watermark of the metadata quorum | [`Replica`](kraft::Replica) |
+//! | [`group`] | the members of classic, consumer, streams and share groups, their assignments and committed offsets, and when a metadata change rebalances a group | [`GroupCoordinator`](group::GroupCoordinator) |
+//! | [`topology`] | the stored topology epoch of a streams group, despite crashes and concurrent requests | [`TopologyManager`](topology::TopologyManager) |
+//! | [`transaction`] | which transaction a producer is in, how it ends, and which partitions still need its marker | [`TransactionCoordinator`](transaction::TransactionCoordinator) |
 #![cfg_attr(
     feature = "cluster",
-    doc = "| [`lifecycle`] | when a broker registers, is unfenced and may shut down | [`BrokerLifecycle`](lifecycle::BrokerLifecycle) | `BrokerLifecycleManager` |"
+    doc = "| [`lifecycle`] | when a broker registers, is unfenced and may shut down | [`BrokerLifecycle`](lifecycle::BrokerLifecycle) |"
 )]
 #![cfg_attr(
     feature = "cluster",
-    doc = "| [`partition`] | the high watermark, the ISR, when a write is acknowledged, and what a follower appends or truncates | [`ReplicaManager`](partition::ReplicaManager) | `ReplicaManager`, `Partition`, `ReplicaFetcherThread`, `LeaderEpochFileCache` |"
+    doc = "| [`partition`] | the high watermark, the ISR, when a write is acknowledged, and what a follower appends or truncates | [`ReplicaManager`](partition::ReplicaManager) |"
 )]
 #![cfg_attr(
     feature = "access",
-    doc = "| [`access`] | whether a client may perform an operation on a resource, by Kafka's ACLs | [`Authorizer`](access::Authorizer) | `StandardAuthorizer`, `AclBindingFilter` |"
+    doc = "| [`access`] | whether a client may perform an operation on a resource, by Kafka's ACLs | [`Authorizer`](access::Authorizer) |"
 )]
 #![cfg_attr(
     feature = "access",
-    doc = "| [`quota`] | how long a client that exceeds its quota is throttled | [`ClientQuotas`](quota::ClientQuotas) | `ClientQuotaManager`, `ClientRequestQuotaManager` |"
+    doc = "| [`quota`] | how long a client that exceeds its quota is throttled | [`ClientQuotas`](quota::ClientQuotas) |"
+)]
+//!
+//! The modules correspond to these classes of Kafka:
+//!
+//! - `fetch`: `FetchManager`, `FetchSession`, `FetchSessionCacheShard`, `FetchSessionHandler`
+//! - `producer`: `ProducerStateManager`, `ProducerAppendInfo`
+//! - `log`: `LogSegment`, `UnifiedLog`, `Cleaner`
+//! - `kraft`: `KafkaRaftClient`, `QuorumState`, `LeaderState`, `VoterSet`,
+//!   `KRaftControlRecordStateMachine`
+//! - `group`: `GroupMetadataManager`, `OffsetMetadataManager`, `ClassicGroup`, `ConsumerGroup`
+//! - `topology`: `StreamsGroupTopologyDescriptionManager`, `StreamsGroupTopologyDescriptionBackoff`
+//! - `transaction`: `TransactionCoordinator`, `TransactionStateManager`,
+//!   `TransactionMarkerChannelManager`
+#![cfg_attr(feature = "cluster", doc = "- `lifecycle`: `BrokerLifecycleManager`")]
+#![cfg_attr(
+    feature = "cluster",
+    doc = "- `partition`: `ReplicaManager`, `Partition`, `ReplicaFetcherThread`, `LeaderEpochFileCache`"
+)]
+#![cfg_attr(feature = "access", doc = "- `access`: `StandardAuthorizer`, `AclBindingFilter`")]
+#![cfg_attr(
+    feature = "access",
+    doc = "- `quota`: `ClientQuotaManager`, `ClientRequestQuotaManager`"
 )]
 //!
 //! The other modules hold data, or read and write Kafka's formats:
@@ -128,7 +151,9 @@
 //!    a group's metadata, and the host writes the group's record and commits the refresh
 //!    ([`group`]). The decision is an owned value that may be sent to another thread. Dropping it
 //!    changes nothing, except that a fetch session keeps the partitions that the request listed
-//!    ([`fetch::FetchContext`]).
+//!    ([`fetch::FetchContext`]). The [`HeldAppend`](producer::HeldAppend) that
+//!    [`append`](producer::ProducerStates::append) returns is not owned: it borrows the state.
+//!    [`begin`](producer::ProducerStates::begin) returns its owned twin.
 //! 3. **Effects**: where several I/Os have to happen in an order. The host passes in requests, the
 //!    time and the outcomes of I/O. After each call it polls effects (actions such as writing
 //!    records or sending a response), and executes them in their order ([`kraft::Replica`],

@@ -1,5 +1,5 @@
 //! Fetch sessions (KIP-227): which partitions a fetch reads, and which of them its response
-//! includes.
+//! includes. The guide `docs/modules/fetch.md` in the crate's source has a host to copy.
 //!
 //! Without a session, each fetch request lists every partition to fetch, and each response includes
 //! them all. With a session, a request lists only the changes to that list, and a response includes

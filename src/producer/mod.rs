@@ -1,4 +1,5 @@
 //! Idempotent and transactional producers (KIP-98): the producer state of a partition's log.
+//! The guide `docs/modules/producer.md` in the crate's source has a host to copy.
 //!
 //! Start at [`ProducerStates`]. The host (the broker that embeds this crate) keeps one instance for
 //! each partition log, on leaders and followers. The instance decides whether a batch is new, a
@@ -80,7 +81,7 @@
 //!    state follows the log's offsets. A follower pushes with [`Origin::Replication`].
 //! 4. If a batch gets a retriable error in place of its write, call
 //!    [`refuse`](ProducerStates::refuse): see [Refusals](#refusals).
-//! 5. Every ten minutes, call [`expire`](ProducerStates::expire). It only frees memory.
+//! 5. Every ten minutes, call [`expire`](ProducerStates::expire). Without it, memory grows.
 //!
 //! A host with transactions also makes the calls of [an append](#an-append). It reports each move
 //! of the [high watermark](ProducerStates::on_high_watermark), also during a replay, and of the

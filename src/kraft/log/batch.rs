@@ -37,6 +37,9 @@ pub struct MetadataBatch<'a> {
 /// Kafka: `RecordsIterator`.
 ///
 /// Allocation is bounded by the input size, not by the record count in a batch header.
+///
+/// Deviation: Kafka 4.4 also decodes the records of a data batch, and fails on a malformed one. Its
+/// trunk does not (KAFKA-16517).
 #[derive(Clone, Debug)]
 pub struct MetadataBatches<'a> {
     rest: &'a [u8],
