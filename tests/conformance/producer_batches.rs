@@ -93,6 +93,8 @@ pub(crate) fn check_completed_transactions(
     op: &str,
 ) -> Result<bool, String> {
     let expected: &[Value] = match expect.find("completed") {
+        // Kafka's classes do not return what a replay completes, so a vector may lack it.
+        None if op == "replay" => return Ok(false),
         None => &[],
         Some(Value::Array(list)) => list,
         Some(one) => std::slice::from_ref(one),

@@ -125,7 +125,10 @@ impl Replay {
                 let high_watermark = step.integer("high_watermark")?;
                 let log_start = step.integer("log_start_offset")?;
                 let offset = self.states.last_stable_offset(high_watermark, log_start);
-                check_eq("offset", &expect.integer("offset")?, &offset)?;
+                // The offset is not from Kafka's classes, so a vector may lack it.
+                if let Some(expected) = expect.find("offset") {
+                    check_eq("offset", &integer(expected)?, &offset)?;
+                }
             }
             "expire" => {
                 self.states.expire(now(step)?);

@@ -70,8 +70,9 @@ fn check_topic_hash(
     check_eq("exists", &expect.boolean("exists")?, &topic.is_some())?;
     let error = expect.string("error")?;
     let hash = expect.value("topic_hash")?;
-    // The hash if a missing partition counts as a partition without racks.
-    let fallback_hash = expect.value("topic_hash_missing_partition_as_no_racks")?;
+    // The hash if a missing partition counts as a partition without racks. It is not from Kafka's
+    // classes, so a vector may lack it.
+    let fallback_hash = expect.find("topic_hash_missing_partition_as_no_racks");
     let racks = expect.value("partition_racks")?;
     let Some(topic) = topic else {
         check_eq("error", &error, &"NONE")?;
@@ -87,9 +88,12 @@ fn check_topic_hash(
     let actual: Vec<_> = (0..topic.partition_count()).map(racks_of).collect();
     check_eq("racks", racks, &serde_json::json!(actual))?;
     let is_deviation = error != "NONE";
-    let expected: i64 = integer(if is_deviation { fallback_hash } else { hash })?;
-    check_eq("hash", &expected, &hasher.topic_hash(image, topic).as_i64())?;
-    check_eq("hash by name", &Some(TopicHash::from_i64(expected)), &TopicHash::of(image, name))?;
+    let expected = if is_deviation { fallback_hash } else { Some(hash) };
+    let actual = hasher.topic_hash(image, topic);
+    if let Some(expected) = expected {
+        check_eq("hash", &integer(expected)?, &actual.as_i64())?;
+    }
+    check_eq("hash by name", &Some(actual), &TopicHash::of(image, name))?;
     Ok(is_deviation)
 }
 

@@ -19,7 +19,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         kind => return Err(format!("unknown kind {kind}")),
     };
     // The crate does not expose the bytes that it hashes; equal hashes imply equal bytes.
-    scenario.integer::<i64>("preimage_len")?;
+    scenario.find("preimage_len").map(integer::<i64>).transpose()?;
     scenario.find("preimage");
     check_eq("hash", &expected, &actual)?;
     Ok(Outcome::MatchesKafka)
