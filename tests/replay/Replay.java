@@ -1,0 +1,163 @@
+package replay;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.util.ArrayList;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.stream.Stream;
+
+/**
+ * Runs the inputs of vectors on the classes of Apache Kafka that are on the class path.
+ *
+ * <p>The script {@code run} starts it as {@code Replay check|write GOLDEN [FILE...]}. The exit
+ * status is 1 if a scenario differs or cannot be replayed, and 2 for a file that is not covered.
+ */
+public final class Replay {
+    private Replay() {}
+
+    public static void main(String[] args) throws IOException {
+        boolean writes = args[0].equals("write");
+        List<Path> named = Stream.of(args).skip(2).map(Path::of).toList();
+        var filesByFolder = named.isEmpty() ? coveredFiles(Path.of(args[1])) : byFolder(named);
+        boolean passed = true;
+        for (Folder folder : filesByFolder.keySet()) {
+            List<Path> files = filesByFolder.get(folder);
+            if (folder.replayerClass().isEmpty()) {
+                System.out.println(folder.name() + ": its replayer does not compile");
+                passed = false;
+            } else if (writes) {
+                for (Path file : files) {
+                    passed &= write(folder, file);
+                }
+            } else {
+                passed &= check(folder, files);
+            }
+        }
+        System.exit(passed ? 0 : 1);
+    }
+
+    private static Map<Folder, List<Path>> coveredFiles(Path golden) throws IOException {
+        Map<Folder, List<Path>> files = new LinkedHashMap<>();
+        for (Folder folder : Folder.ALL) {
+            try (Stream<Path> entries = Files.list(golden.normalize().resolve(folder.name()))) {
+                files.put(folder, entries.filter(file -> covers(folder, file)).sorted().toList());
+            }
+        }
+        return files;
+    }
+
+    private static Map<Folder, List<Path>> byFolder(List<Path> named) {
+        Map<Folder, List<Path>> files = new LinkedHashMap<>();
+        for (Path file : named) {
+            Optional<Folder> folder = Folder.ALL.stream().filter(it -> covers(it, file)).findAny();
+            if (folder.isEmpty()) {
+                System.err.printf(
+                    "%s is not covered. The replayer takes .jsonl files in these folders:%n", file);
+                for (Folder it : Folder.ALL) {
+                    String except = it.otherFiles().isEmpty() ? "" : ", except " + it.otherFiles();
+                    System.err.println("  " + it.name() + except);
+                }
+                System.exit(2);
+            }
+            files.computeIfAbsent(folder.get(), it -> new ArrayList<>()).add(file);
+        }
+        return files;
+    }
+
+    private static boolean covers(Folder folder, Path file) {
+        String name = file.getFileName().toString();
+        return file.toAbsolutePath().normalize().getParent().endsWith(folder.name())
+            && name.endsWith(".jsonl")
+            && !folder.otherFiles().contains(name);
+    }
+
+    /** Prints the first difference of each scenario. A folder without scenarios fails. */
+    private static boolean check(Folder folder, List<Path> files) throws IOException {
+        SelfCheck selfCheck = new SelfCheck(folder);
+        int scenarios = 0;
+        int differing = 0;
+        for (Path file : files) {
+            for (Line line : Line.all(file)) {
+                scenarios++;
+                Optional<String> difference = line.check(folder);
+                if (difference.isPresent()) {
+                    differing++;
+                    System.out.println(difference.get());
+                } else {
+                    selfCheck.plantFaults(Json.parse(line.text()));
+                }
+            }
+        }
+        List<String> missed = selfCheck.missed();
+        missed.forEach(fault -> System.out.println("a planted fault is not reported: " + fault));
+        System.out.printf("%s: %d scenarios, %d differ; %d of %d planted faults are reported%n",
+            folder.name(), scenarios, differing,
+            selfCheck.planted() - missed.size(), selfCheck.planted());
+        return scenarios > 0 && differing == 0 && missed.isEmpty();
+    }
+
+    /** Keeps the text of each scenario that has Kafka's results. After an error it writes nothing. */
+    private static boolean write(Folder folder, Path file) throws IOException {
+        List<String> text = new ArrayList<>(Files.readAllLines(file));
+        List<Line> lines = Line.all(file);
+        int written = 0;
+        for (Line line : lines) {
+            try {
+                JsonNode scenario = Json.parse(line.text());
+                JsonNode replayed = folder.replay(scenario);
+                if (folder.compare(scenario, replayed).isPresent()) {
+                    folder.keepAdditions(scenario, replayed);
+                    text.set(line.index(), Json.print(replayed));
+                    written++;
+                }
+            } catch (RuntimeException exception) {
+                System.out.println(line + ": " + ReplayException.describe(exception));
+                System.out.println(file + " is unchanged");
+                return false;
+            }
+        }
+        if (written > 0) {
+            // A write that fails must not destroy the typed inputs.
+            Path next = Files.writeString(Path.of(file + ".new"), String.join("\n", text) + "\n");
+            Files.move(next, file, StandardCopyOption.ATOMIC_MOVE);
+        }
+        System.out.printf("%s: %d scenarios, %d written%n", file, lines.size(), written);
+        return true;
+    }
+
+    /** Where {@code name} is an input, the scenario's own name is in {@code case}. */
+    static JsonNode nameOf(JsonNode scenario) {
+        return scenario.path(scenario.has("case") ? "case" : "name");
+    }
+
+    /** A line that has a scenario. */
+    private record Line(Path file, int index, String text) {
+        static List<Line> all(Path file) throws IOException {
+            List<Line> lines = new ArrayList<>();
+            for (String text : Files.readAllLines(file)) {
+                lines.add(new Line(file, lines.size(), text));
+            }
+            return lines.stream().filter(line -> !line.text().isBlank()).toList();
+        }
+
+        Optional<String> check(Folder folder) {
+            try {
+                JsonNode scenario = Json.parse(text);
+                return folder.check(scenario).map(it -> this + ": " + nameOf(scenario) + ": " + it);
+            } catch (ReplayException notJson) {
+                return Optional.of(this + ": " + notJson.getMessage());
+            }
+        }
+
+        @Override
+        public String toString() {
+            return file + ":" + (index + 1);
+        }
+    }
+}
