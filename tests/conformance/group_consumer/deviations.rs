@@ -5,10 +5,8 @@ use super::Replay;
 use crate::fields::{Fields, check_eq};
 use crate::group_deviations::{INHERITED_SETTING, array_items, expected, inherits_setting};
 use crate::pins;
-use crate::runner::named_scenario;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-const UNKNOWN_SERVER_ERROR: i16 = -1;
 const UNRELEASED_INSTANCE_ID: i16 = 111;
 
 impl Replay {
@@ -47,24 +45,10 @@ impl Replay {
         Ok(())
     }
 
-    /// Whether Kafka fails to replace a static member, as it does if that member has chosen an
-    /// assignor that fails. No record then shows what the request has inherited.
-    fn is_failed_replacement(&self, step: &Value) -> bool {
-        let request = &step["request"];
-        let group = request["group_id"].as_str().and_then(|id| self.groups.get(id));
-        let members = group.and_then(|group| group["members"].as_object());
-        request["member_epoch"] == 0
-            && request["server_assignor"].is_null()
-            && expected(step)["response"]["error"] == UNKNOWN_SERVER_ERROR
-            && members.into_iter().flatten().any(|(_, member)| {
-                member["instance_id"] == request["instance_id"] && member["member_epoch"] == -2
-            })
-    }
-
     /// Returns the name of the deviation (an intended difference from Kafka) that may affect a
     /// step. Call it before running the step.
     pub(super) fn possible_deviation(&self, step: &Value) -> Option<&'static str> {
-        if inherits_setting(&step["request"], expected(step)) || self.is_failed_replacement(step) {
+        if inherits_setting(&step["request"], expected(step)) {
             return Some(INHERITED_SETTING);
         }
         let group = self.groups.get(step["group_id"].as_str()?)?;
@@ -84,27 +68,4 @@ impl Replay {
             && members.values().any(target_has_unsubscribed_topic);
         is_target_stale.then_some("regex_matches_nothing")
     }
-}
-
-/// No vector of this folder has the case, so one is changed: Kafka fails at the join that replaces a
-/// static member. That is a deviation only if the join can have inherited the assignor.
-#[test]
-fn a_failure_of_an_inherited_assignor_is_recognised() {
-    let replay_with = |assignor: Option<&str>| {
-        let mut scenario =
-            named_scenario("group_consumer/cases.jsonl", "a_static_member_comes_back_changed")
-                .unwrap();
-        let steps = scenario["steps"].as_array_mut().unwrap();
-        let join = steps.iter_mut().find(|step| step["request"]["member_id"] == "B").unwrap();
-        join["request"]["server_assignor"] = assignor.into();
-        join["request"].as_object_mut().unwrap().retain(|_, value| !value.is_null());
-        join["expect"] =
-            json!({"response": {"error": UNKNOWN_SERVER_ERROR, "error_message": null}});
-        Replay::run(&Fields::of(&scenario).unwrap()).err()
-    };
-    assert!(
-        replay_with(Some("block")).is_some_and(|error| error.contains("(heartbeat): response"))
-    );
-    assert_eq!(replay_with(None), None);
-    assert!(pins::has_diverged());
 }
