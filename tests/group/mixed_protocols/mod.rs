@@ -30,6 +30,7 @@
 //! - GN-19: a static member never gets `UNRELEASED_INSTANCE_ID` for its own instance id.
 //! - GN-20: a member owns each partition that its client holds, until the client reports otherwise
 //!   or the member is removed. With GN-1, no other member gets the partition before that.
+//! - GN-21: a static member that returns has only the subscription of its join, under any member id.
 //!
 //! Groups that migrate between the protocols:
 //!

@@ -70,7 +70,8 @@ fn now(host: &mut Host) -> Monotonic {
 }
 
 /// Sends the heartbeat of a step, and checks that a failed write (GN-4) or a rejected request
-/// (GN-5) changes no member, and that only the sender's session is renewed (GN-10, GN-11).
+/// (GN-5) changes no member, that only the sender's session is renewed (GN-10, GN-11), and that a
+/// static member inherits no subscription when it restarts (GN-21).
 fn send(host: &mut Host, step: &Step) {
     let before = members(&mut host.coordinator);
     let sender = before.iter().find(|member| *member.member_id == *step.heartbeat.member_id);
@@ -103,6 +104,19 @@ fn send(host: &mut Host, step: &Step) {
             let previous = before.iter().find(|it| it.member_id == member.member_id);
             let expected = if is_renewed { Some(deadline) } else { previous.unwrap().session };
             assert_eq!(member.session, expected, "GN-10, GN-11: {member:?}");
+        }
+        let is_own_instance = |it: &&InspectedConsumerMember| {
+            it.instance_id.as_deref().is_some_and(|id| heartbeat.instance_id == Some(id))
+        };
+        let has_left =
+            before.iter().find(is_own_instance).is_some_and(|it| it.assignment.epoch == -2);
+        if heartbeat.member_epoch == 0 && has_left {
+            let member = after.iter().find(is_own_instance).unwrap();
+            let topics: BTreeSet<&str> = member.topics.iter().map(|it| &**it).collect();
+            let sent_topics = heartbeat.topics.unwrap_or_default().iter().copied().collect();
+            let regex = member.expression.as_deref().unwrap_or_default();
+            let sent_regex = heartbeat.expression.map_or("", |it| it.text);
+            assert_eq!((topics, regex), (sent_topics, sent_regex), "GN-21");
         }
     }
 }

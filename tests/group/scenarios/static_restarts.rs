@@ -35,19 +35,19 @@ fn stabilize(host: &mut Host, join: &Join) {
     assert_eq!(host.group().state, ConsumerGroupState::Stable);
 }
 
-/// A stable group of [`OTHER`] and of the member "former", which has the settings of `join`.
+/// A stable group of [`OTHER`] and of the member that sends `join`.
 fn running(join: &Join) -> Host {
     let mut host = Host::new(GroupConfig::default());
     send(&mut host, &OTHER);
     resolve(&mut host);
-    stabilize(&mut host, &Join { member_id: "former", ..*join });
+    stabilize(&mut host, join);
     host
 }
 
 /// The same group after that member has left temporarily.
 fn closed(join: &Join) -> Host {
     let mut host = running(join);
-    send(&mut host, &Join { member_id: "former", member_epoch: -2, ..*join });
+    send(&mut host, &Join { member_epoch: -2, ..*join });
     host
 }
 
@@ -68,8 +68,15 @@ fn assert_settings(host: &mut Host, join: &Join) {
     assert_eq!(settings(host), settings(&mut running(join)));
 }
 
+type Restart = fn(&mut Host, &Join);
+
+/// Each restart with the member id that the instance had before: another one, or the same.
+fn restarts() -> impl Iterator<Item = (&'static str, Restart)> {
+    ["former", TOPICS.member_id].into_iter().flat_map(|id| RESTARTS.map(|restart| (id, restart)))
+}
+
 /// The ways in which a join can arrive.
-const RESTARTS: [fn(&mut Host, &Join); 5] = [
+const RESTARTS: [Restart; 5] = [
     send,
     |host, join| {
         host.reload();
@@ -98,8 +105,8 @@ const RESTARTS: [fn(&mut Host, &Join); 5] = [
 #[test]
 fn a_static_member_that_restarts_inherits_no_setting() {
     for (before, after) in [(REGEX, TOPICS), (TOPICS, REGEX), (ALL, TOPICS), (ALL, REGEX)] {
-        for restart in RESTARTS {
-            let mut host = closed(&before);
+        for (member_id, restart) in restarts() {
+            let mut host = closed(&Join { member_id, ..before });
             restart(&mut host, &after);
             assert_settings(&mut host, &after);
         }
@@ -111,8 +118,8 @@ fn a_restart_with_the_same_settings_keeps_the_group_epoch_and_the_partitions() {
     let no_topics = Join { topics: Some(&[]), ..REGEX };
     let equivalent = [(TOPICS, EMPTY_REGEX), (EMPTY_REGEX, TOPICS), (no_topics, REGEX)];
     for (before, after) in [TOPICS, REGEX, ALL].map(|it| (it, it)).into_iter().chain(equivalent) {
-        for restart in RESTARTS {
-            let mut host = closed(&before);
+        for (member_id, restart) in restarts() {
+            let mut host = closed(&Join { member_id, ..before });
             let expected = (host.group().epoch, member(&mut host).assignment);
             let records = host.log.len();
             restart(&mut host, &after);
@@ -128,7 +135,7 @@ const RECORDS_OF_A_RESTART: usize = 7;
 
 #[test]
 fn a_null_regex_in_the_log_is_no_change_at_a_restart() {
-    let mut host = closed(&TOPICS);
+    let mut host = closed(&Join { member_id: "former", ..TOPICS });
     let mut rewritten = Vec::new();
     for (key, value) in &host.log {
         let mut record = GroupRecord::decode(key, value.as_deref()).unwrap();
@@ -153,15 +160,15 @@ fn a_join_that_replaces_no_member_keeps_what_it_leaves_out() {
     for instance_id in [TOPICS.instance_id, None] {
         let mut host = running(&ALL);
         let before = host.group();
-        send(&mut host, &Join { member_id: "former", instance_id, ..TOPICS });
+        send(&mut host, &Join { instance_id, ..TOPICS });
         assert_eq!(host.group(), before);
     }
 }
 
 #[test]
 fn a_classic_member_inherits_settings_but_passes_none_on() {
-    for restart in RESTARTS {
-        let mut host = closed(&ALL);
+    for (member_id, restart) in restarts() {
+        let mut host = closed(&Join { member_id, ..ALL });
         assert_eq!(error_code(&Client::new("i", &["b"]).join(&mut host)), ErrorCode::None);
         assert_eq!(member(&mut host).rack_id.as_deref(), ALL.rack_id);
         assert_eq!(Some(&*host.group().assignor), ALL.assignor);
