@@ -10,7 +10,7 @@ use super::operation::{
 use super::plugin::{Ending, Token};
 use super::stored_epoch::Groups;
 use crate::error_code::ErrorCode;
-use crate::events::debug;
+use crate::events::{debug, warn};
 use crate::random::Random;
 use crate::slab::existing;
 use crate::time::Monotonic;
@@ -35,6 +35,8 @@ impl TopologyManager {
     /// Handles expired timers: fails plugin calls that have timed out, and starts a cleanup unless
     /// the previous cleanup is still running. An early or repeated call has no effect. O(expired
     /// timers), plus the cost of [`start_cleanup`](Self::start_cleanup) for a cleanup.
+    ///
+    /// Deletions that time out are logged as a warning, at most once in ten seconds.
     pub fn handle_timeout(
         &mut self,
         groups: &impl Groups,
@@ -43,12 +45,22 @@ impl TopologyManager {
     ) {
         self.check_host_calls_in_timeout(now);
         let mut has_timed_out = false;
+        let mut deletions = 0_usize;
         while let Some(token) = self.calls.first_timed_out(now) {
             debug!(token = token.number(), "topology description plugin call timed out");
+            let kind = self.waiting_operation(token).map(|(operation, _)| &operation.kind);
+            deletions += usize::from(matches!(kind, Some(OperationKind::Deletion(_))));
             let call_result =
                 Ending::Failed(Some("Topology description plugin did not answer.".into()));
             self.on_call_result(token, call_result, groups, random, now);
             has_timed_out = true;
+        }
+        if deletions > 0 && self.deletion_timeout_warning.is_due(now) {
+            warn!(
+                count = deletions,
+                "the topology description plugin has not answered deletions in time, so their groups \
+                 cannot expire or be deleted: check the plugin and its storage"
+            );
         }
         if has_timed_out {
             // Drop the queued effects of calls that have timed out.

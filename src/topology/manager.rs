@@ -63,6 +63,7 @@ pub struct TopologyManager {
     pub(super) effects: VecDeque<TopologyEffect>,
     pub(super) host_calls: CallCheck<Call>,
     pub(super) barrier_warning: WarningInterval,
+    pub(super) deletion_timeout_warning: WarningInterval,
     pub(super) failed_writes: FailedWrites,
 }
 
@@ -112,6 +113,7 @@ impl TopologyManager {
             effects: VecDeque::new(),
             host_calls: CallCheck::default(),
             barrier_warning: WarningInterval::default(),
+            deletion_timeout_warning: WarningInterval::default(),
             failed_writes: FailedWrites::default(),
             config,
         }

@@ -516,7 +516,7 @@ impl TopologyManager {
     /// Returns the operation that waits for a call, and the call's index in that operation. The
     /// token alone does not identify a call, because the managers of other shards issue the same
     /// tokens.
-    fn waiting_operation(&self, token: Token) -> Option<(&Operation, usize)> {
+    pub(super) fn waiting_operation(&self, token: Token) -> Option<(&Operation, usize)> {
         let call = self.calls.get(token)?;
         Some((existing(self.operations.get(&call.operation))?, call.index))
     }

@@ -50,6 +50,48 @@ fn a_plugin_call_that_times_out_is_logged() {
     assert_eq!(logged, [timeout, failure]);
 }
 
+/// The plugin answers only the deletion of "a". A push times out together with the other deletions.
+#[test]
+fn deletions_that_time_out_are_counted_in_one_warning_in_ten_seconds() {
+    let mut manager = manager(Fencing::Tokens, Some(1));
+    let groups = UniformGroups(SingleGroup::new(-2, Life::Empty).0.unwrap());
+    let with_members = UniformGroups(SingleGroup::new(-2, Life::Live).0.unwrap());
+    for (ms, group_ids, count) in [
+        (1, &["a"][..], None),
+        (2, &["a", "b", "c", "d"], Some(3)),
+        (10_001, &["b"], None),
+        (10_002, &["b"], Some(1)),
+    ] {
+        let (start, random) = (at_ms(ms - 1), &mut ZeroRandom);
+        manager.delete_groups(group_ids.iter().copied(), &groups, start);
+        manager.push(&PUSH_REQUEST, &with_members, random, start);
+        while let Some(effect) = manager.poll_effect() {
+            match effect {
+                TopologyEffect::Write { operation, .. }
+                | TopologyEffect::AwaitCommit { operation } => {
+                    manager.written(operation, Ok(()), &with_members, random, start);
+                }
+                TopologyEffect::Delete(call) if &**call.group_id() == "a" => {
+                    manager.delete_ended(&call, Ending::Done, &groups, random, start);
+                }
+                _ => {}
+            }
+        }
+        let mut logged =
+            crate::events::events(|| manager.handle_timeout(&groups, random, at_ms(ms)));
+        logged.retain(|event| event.starts_with("WARN"));
+        assert!(logged.remove(0).starts_with("WARN topology description not stored"));
+        let warning = count.map(|count| {
+            format!(
+                "WARN the topology description plugin has not answered deletions in time, so their \
+                 groups cannot expire or be deleted: check the plugin and its storage count={count}"
+            )
+        });
+        assert_eq!(logged, warning.as_slice(), "{ms}");
+        assert_eq!(warnings_of_failed_write(&mut manager, groups, usize::MAX, ms), [""; 0]);
+    }
+}
+
 /// Executes the effects. The plugin succeeds, and so does each write of an operation but the one
 /// with the index `failing`. Returns the warnings.
 fn warnings_of_failed_write(
