@@ -232,11 +232,23 @@ impl GroupCoordinator {
     /// configs before it calls [`loaded_at`](Self::loaded_at), and whenever the configs change.
     pub fn configure_streams(&mut self, group_id: &str, settings: StreamsSettings) {
         let overrides = &mut self.per_type.streams.overrides;
-        match self.config.streams.as_ref().filter(|_| settings != StreamsSettings::default()) {
-            Some(config) => overrides.insert(group_id.into(), config.with_overrides(settings)),
-            None => overrides.remove(group_id),
-        };
+        let before =
+            match self.config.streams.as_ref().filter(|_| settings != StreamsSettings::default()) {
+                Some(config) => overrides.insert(group_id.into(), config.with_overrides(settings)),
+                None => overrides.remove(group_id),
+            };
         heap::trim_to(overrides, 0);
+        // A change of the group's other configs does not repeat the warning.
+        if let Some(assignor) = self.per_type.streams.config(group_id).missing_assignor.as_deref()
+            && before.and_then(|it| it.missing_assignor).as_deref() != Some(assignor)
+        {
+            warn!(
+                group = group_id,
+                assignor,
+                "streams.assignor.name names an assignor that this broker lacks, so the group uses \
+                 the default one: correct that config, or add the assignor to the broker"
+            );
+        }
     }
 
     /// The topology epochs of a streams group, including uncommitted changes. O(1).

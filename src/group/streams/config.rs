@@ -195,6 +195,7 @@ impl StreamsConfig {
             rack_aware_tags,
             assignment_configs,
             assignor: chosen.or_else(|| self.assignors.first()).cloned(),
+            missing_assignor: overrides.assignor.filter(|_| chosen.is_none()),
         }
     }
 }
@@ -222,8 +223,8 @@ pub struct StreamsSettings {
     pub acceptable_recovery_lag: Option<i64>,
     /// `streams.rack.aware.assignment.tags`. A change rebalances the group.
     pub rack_aware_tags: Option<Vec<String>>,
-    /// `streams.assignor.name`, which takes effect with the next target assignment. An unknown name
-    /// is ignored.
+    /// `streams.assignor.name`, which takes effect with the next target assignment. With an unknown
+    /// name, the coordinator logs a warning and uses the default assignor.
     pub assignor: Option<String>,
 }
 
@@ -239,4 +240,6 @@ pub(in crate::group) struct EffectiveConfig {
     /// The assignment configs, sorted by key as in the group's record.
     pub(super) assignment_configs: Vec<AssignmentConfig>,
     pub(super) assignor: Option<SharedAssignor>,
+    /// The name in the group's `streams.assignor.name`, if the broker has no such assignor.
+    pub(in crate::group) missing_assignor: Option<String>,
 }

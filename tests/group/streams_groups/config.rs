@@ -10,7 +10,7 @@ use kafka_coordination::group::streams::assignor::{
     StickyTaskAssignor, TaskAssignment, TaskAssignor, TaskGroupSpec, TaskId,
 };
 use kafka_coordination::group::streams::{
-    StreamsConfig, StreamsGroupError, StreamsHeartbeat, Task, TaskOffset,
+    StreamsConfig, StreamsGroupError, StreamsHeartbeat, StreamsSettings, Task, TaskOffset,
 };
 use kafka_coordination::group::{GroupConfig, GroupFilter};
 use kafka_coordination::{ErrorCode, RequestId};
@@ -95,6 +95,36 @@ fn by_default_the_sticky_assignor_waits_for_the_initial_delay_and_then_for_its_i
         host.advance(3_000);
     }
     assert_eq!(&*host.describe().assignor, "sticky");
+}
+
+#[test]
+fn a_missing_assignor_is_named_once_when_a_group_chooses_it() {
+    let mut host = host();
+    host.heartbeat(&join("a", &topology(1))).unwrap();
+    for (group_id, name, is_logged) in [
+        (GROUP, None, false),
+        (GROUP, Some("sticky"), false),
+        (GROUP, Some("rota"), true),
+        (GROUP, Some("rota"), false),
+        ("other", Some("rota"), true),
+        (GROUP, Some("fair"), true),
+        (GROUP, None, false),
+        (GROUP, Some("fair"), true),
+    ] {
+        let mut settings = StreamsSettings::default();
+        settings.standby_replicas = Some(1);
+        settings.assignor = name.map(Into::into);
+        let logged = events(|| host.groups.configure_streams(group_id, settings));
+        let warning = name.filter(|_| is_logged).map(|name| {
+            format!(
+                "WARN streams.assignor.name names an assignor that this broker lacks, so the group \
+                 uses the default one: correct that config, or add the assignor to the broker \
+                 group={group_id:?} assignor={name:?}"
+            )
+        });
+        assert_eq!(logged, warning.as_slice());
+        assert_eq!(&*host.describe().assignor, "sticky");
+    }
 }
 
 /// Checks its input, and assigns nonexistent and duplicate tasks to the only member.
