@@ -34,6 +34,12 @@ use crate::group::streams::StreamsConfig;
 /// which clients retry. No limit applies to leaving, deleting, ending a transaction, or loading.
 /// A coordinator emits a `WARN` event for a rejection, at most once in ten seconds.
 ///
+/// No limit counts the lists of endpoints in the responses to
+/// [streams heartbeats](super::GroupCoordinator::streams_heartbeat) that wait for the log. If 500
+/// threads with an endpoint join one group while the log is stalled, those take about 85 MB. With
+/// 2,000 threads they take about 1.3 GB. The [size of a streams group](StreamsConfig::with_max_size)
+/// bounds each list.
+///
 /// ```
 /// use kafka_coordination::group::GroupConfig;
 ///

@@ -121,6 +121,10 @@ impl GroupCoordinator {
     /// A heartbeat of a stable member without optional fields is O(1), and allocates nothing unless
     /// the response has a status. Reported tasks and task offsets cost O(n log n) in their count. A
     /// new target assignment costs O(members and tasks), plus the assignor's cost.
+    ///
+    /// Responses that wait for the log can take memory that is quadratic in the members, and that
+    /// [no limit](GroupConfig#limits) counts. Each join of a member with an endpoint builds a new
+    /// list of all the group's endpoints, and its response keeps that list.
     pub fn streams_heartbeat(
         &mut self,
         request: RequestId,
