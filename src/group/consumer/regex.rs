@@ -9,7 +9,7 @@ use super::request::ConsumerGroupError;
 use crate::events::warn;
 use crate::group::modern::Change;
 use crate::group::modern::sorted_topics;
-use crate::group::regex::{GroupRegexes, NewTopics};
+use crate::group::regex::{GroupRegexes, MIN_REFRESH_INTERVAL_MS, NewTopics};
 use crate::group::runtime::{RecordsSize, Usage};
 use crate::request_id::RequestId;
 use crate::time::Timestamp;
@@ -32,8 +32,9 @@ pub struct ResolvedExpressions<'a> {
 /// The coordinator-wide state of regex resolution.
 #[derive(Clone, Debug, Default)]
 pub(in crate::group) struct RegexResolutions {
-    /// The groups whose regexes the host is resolving, each with the image's offset at the request.
-    pub(in crate::group) running: BTreeMap<Box<str>, i64>,
+    /// The groups whose regexes the host is resolving, each with the image's offset and the
+    /// wall-clock time at the request.
+    pub(in crate::group) running: BTreeMap<Box<str>, (i64, Timestamp)>,
     pub(in crate::group) new_topics: NewTopics,
     /// How many created topics the host has reported. Unlike the image's offset, this always rises.
     pub(in crate::group) created_topics: u64,
@@ -42,6 +43,11 @@ pub(in crate::group) struct RegexResolutions {
 /// Asks the host to resolve the regexes of a group.
 pub(in crate::group) trait RegexResolver {
     fn resolve(&mut self, request: RequestId, group_id: Box<str>, regexes: Vec<Box<str>>);
+}
+
+/// Whether a stored resolution began over ten seconds after `time`, so that the clock has gone back.
+const fn is_in_future(started: Timestamp, time: Timestamp) -> bool {
+    started.millis_since(time) > MIN_REFRESH_INTERVAL_MS
 }
 
 impl ConsumerGroupMut<'_> {
@@ -82,6 +88,9 @@ impl ConsumerGroupMut<'_> {
     ///
     /// Deviation: each created topic makes a refresh due. In Kafka it does only if the image's offset
     /// is above that of the last resolution.
+    ///
+    /// Deviation: a resolution that is over ten seconds in the future counts as missing. If the
+    /// coordinator's clock is set back, Kafka resolves nothing until the clock has caught up.
     pub(super) fn resolve_if_due(&mut self, request: RequestId, before: GroupRegexes) -> bool {
         let subscribed = self.group.typed.subscribed_regexes;
         if !self.backoff.may_resolve(self.now) {
@@ -91,34 +100,42 @@ impl ConsumerGroupMut<'_> {
         let is_running = resolutions.running.contains_key(self.id);
         // A created topic makes a resolution due just as a new regex does.
         let has_new = before.has_new || self.backoff.resolved_topics < resolutions.created_topics;
-        let regexes = GroupRegexes { subscribed, has_new, is_running, ..before };
+        // A result may be in the future again, so the monotonic clock has to bound the rate here.
+        let last_resolution = before.last_resolution.filter(|&(_, started)| {
+            !is_in_future(started, self.time) || self.backoff.has_recent_resolution(self.now)
+        });
+        let regexes = GroupRegexes { subscribed, last_resolution, has_new, is_running, ..before };
         if !config.regex_refresh.is_due(regexes, resolutions.new_topics, self.time) {
             return false;
         }
         let in_use = self.group.regex_entries().filter(|(_, regex)| regex.subscribers > 0);
         let regexes = in_use.map(|(regex, _)| regex.into()).collect();
-        resolutions.running.insert(self.id.into(), self.image.offset());
+        resolutions.running.insert(self.id.into(), (self.image.offset(), self.time));
         self.backoff.resolved_topics = resolutions.created_topics;
         resolver.resolve(request, self.id.into(), regexes);
-        self.backoff.take_failed_resolution()
+        self.backoff.begin_resolution(self.now)
     }
 
     /// Writes the resolved regexes. Regexes whose topics exceed a batch are written last, with
     /// their own group epoch. If the log rejects that write, the other regexes stay resolved, and
-    /// no rebalance is repeated.
+    /// no rebalance is repeated. `requested` is the time of the request, if one was running.
     pub(in crate::group) fn write_resolution(
         &mut self,
         resolved: &ResolvedExpressions<'_>,
+        requested: Option<Timestamp>,
     ) -> Result<(), ConsumerGroupError> {
         self.quota().check(Usage::NONE)?;
         let mut sorted = resolved.topics.to_vec();
         crate::sort::sort_by_key(&mut sorted, |&(regex, _)| regex);
         let (fitting, oversized): (Vec<_>, Vec<_>) =
             sorted.into_iter().partition(|&it| self.journal.fits_batch(self.records_size(&[it])));
-        self.write_regexes(&ResolvedExpressions { topics: &fitting, ..*resolved })?;
+        self.write_regexes(&ResolvedExpressions { topics: &fitting, ..*resolved }, requested)?;
         if !oversized.is_empty() {
             self.journal.split_point();
-            self.write_regexes(&ResolvedExpressions { topics: &oversized, ..*resolved })?;
+            self.write_regexes(
+                &ResolvedExpressions { topics: &oversized, ..*resolved },
+                requested,
+            )?;
         }
         Ok(())
     }
@@ -135,6 +152,7 @@ impl ConsumerGroupMut<'_> {
     fn write_regexes(
         &mut self,
         resolved: &ResolvedExpressions<'_>,
+        requested: Option<Timestamp>,
     ) -> Result<(), ConsumerGroupError> {
         let mut resolutions = Vec::new();
         for &(regex, topics) in resolved.topics {
@@ -143,7 +161,10 @@ impl ConsumerGroupMut<'_> {
             };
             let (version, time) = (resolved.image_offset, resolved.started);
             // Either alone can go back: clocks do, and so do the offsets of a host that restarts.
-            if entry.resolution.as_ref().is_some_and(|it| it.version > version && it.time >= time) {
+            let newer =
+                entry.resolution.as_ref().filter(|it| it.version > version && it.time >= time);
+            // A resolution that was in the future at the request is the one to be replaced.
+            if newer.is_some_and(|it| requested.is_none_or(|at| !is_in_future(it.time, at))) {
                 continue;
             }
             let topics = sorted_topics(topics);

@@ -218,7 +218,8 @@ impl GroupCoordinator {
     /// If the resolution or its write fails, the group retries in 10 seconds at the earliest.
     ///
     /// A late result, such as one that a previous coordinator has requested, never replaces a newer
-    /// one. A failure is ignored unless a resolution is running.
+    /// one. But after the wall clock has gone back, any result for the running resolution replaces one
+    /// that was over ten seconds in the future. A failure is ignored unless a resolution is running.
     ///
     /// O(matching topics), and O(n log n) in the new topic names.
     pub fn resolved(
@@ -228,7 +229,8 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         self.host_calls.check.made(Call::Resolved);
-        let requested_at = self.per_type.resolutions.running.remove(group_id);
+        let (requested_at, requested_time) =
+            self.per_type.resolutions.running.remove(group_id).unzip();
         if self.runtime.check_available().is_err() || resolved.is_none() && requested_at.is_none() {
             return;
         }
@@ -238,7 +240,7 @@ impl GroupCoordinator {
         if resolved.zip(requested_at).is_some_and(|(it, offset)| it.image_offset > offset) {
             group.backoff.resolved_topics = group.context.resolutions.created_topics;
         }
-        let result = resolved.map(|resolved| group.write_resolution(resolved));
+        let result = resolved.map(|resolved| group.write_resolution(resolved, requested_time));
         if result != Some(Ok(())) || resolved.is_some_and(|it| it.topics.is_empty()) {
             let error = result.and_then(Result::err).map(one_line);
             warn!(group = group_id, error, "regular expressions were not resolved");

@@ -158,6 +158,8 @@ pub(in crate::group) struct Backoff {
     rebalance: Option<(Monotonic, bool)>,
     /// The deadline for regex resolution.
     resolution: Option<Monotonic>,
+    /// When this coordinator last began a resolution.
+    last_resolution: Option<Monotonic>,
     /// How many created topics the host had reported when the last resolution began. 0 if that
     /// has failed, or may have been rolled back.
     pub(in crate::group) resolved_topics: u64,
@@ -192,9 +194,14 @@ impl Backoff {
         was_running
     }
 
-    /// Returns whether the last regex resolution failed, and clears its back-off. Call it when the
-    /// next resolution begins.
-    pub(in crate::group) const fn take_failed_resolution(&mut self) -> bool {
+    /// Whether a regex resolution has begun in the last ten seconds.
+    pub(in crate::group) fn has_recent_resolution(&self, now: Monotonic) -> bool {
+        self.last_resolution.is_some_and(|it| now.millis_since(it) <= MIN_REFRESH_INTERVAL_MS)
+    }
+
+    /// Begins a regex resolution. Returns whether the last one failed, and clears its back-off.
+    pub(in crate::group) const fn begin_resolution(&mut self, now: Monotonic) -> bool {
+        self.last_resolution = Some(now);
         self.resolution.take().is_some()
     }
 

@@ -1,4 +1,5 @@
-//! A member's regex changes to one that matches fewer topics, and resolutions that are out of date.
+//! A member's regex changes to one that matches fewer topics, and resolutions that are out of date
+//! or lie in the future.
 
 use super::classic_client::call_without_appending;
 use super::host::{GROUP, Host, REQUEST, join_heartbeat};
@@ -169,4 +170,83 @@ fn a_resolution_that_ends_during_a_rejected_downgrade_is_repeated() {
     host.call(|groups, env| groups.appended(downgrade, Err(ErrorCode::NotEnoughReplicas), env));
     subscribe(&mut host, "m", &[], "a.*");
     assert_eq!(host.regex_resolutions, 3);
+}
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// A group whose regex was resolved 10,001 ms ago. The wall clock has then gone back, so that this
+/// resolution is `lead_ms` in the future.
+fn group_with_a_future_resolution(lead_ms: i64) -> Host {
+    let mut host = Host::new(GroupConfig::default());
+    subscribe(&mut host, "m", &[], "a.*");
+    resolve(&mut host);
+    host.advance(10_001);
+    host.wall_clock_lead_ms -= 10_001 + lead_ms;
+    host
+}
+
+/// Reports that "a.*" matches nothing in an older image, and that this lookup began `lead_ms` in the
+/// future. Returns whether the group has taken the result.
+fn resolve_in_older_image(host: &mut Host, lead_ms: i64) -> bool {
+    let records = host.log.len();
+    host.call(|groups, env| {
+        let (started, topics) = (env.time.saturating_add(lead_ms), &[("a.*", &[][..])]);
+        groups.resolved(
+            GROUP,
+            Some(&ResolvedExpressions { image_offset: 0, started, topics }),
+            env,
+        );
+    });
+    host.log.len() > records
+}
+
+#[test]
+fn a_resolution_that_is_over_ten_seconds_in_the_future_does_not_delay_a_new_regex() {
+    for (lead_ms, is_delayed) in [(0, true), (10_000, true), (10_001, false), (HOUR_MS, false)] {
+        for is_reloaded in [false, true] {
+            let mut host = group_with_a_future_resolution(lead_ms);
+            if is_reloaded {
+                host.reload();
+            }
+            subscribe(&mut host, "n", &[], "b.*");
+            assert_eq!(host.regex_resolutions == 1, is_delayed, "{lead_ms} {is_reloaded}");
+        }
+    }
+}
+
+#[test]
+fn a_resolution_in_the_future_is_replaced_once_although_the_offset_has_gone_back() {
+    // With the first lead, the resolution is less than ten seconds ahead when the result arrives.
+    for lead_ms in [10_001, HOUR_MS] {
+        let mut host = group_with_a_future_resolution(lead_ms);
+        host.reload();
+        subscribe(&mut host, "m", &[], "a.*");
+        host.advance(5);
+        assert!(resolve_in_older_image(&mut host, -5), "{lead_ms}");
+        host.advance(10_000 - 5);
+        subscribe(&mut host, "m", &[], "a.*");
+        assert_eq!((host.regex_resolutions, host.group().members[0].target.len()), (2, 0));
+    }
+}
+
+#[test]
+fn a_late_result_does_not_replace_a_resolution_in_the_future() {
+    let mut host = group_with_a_future_resolution(HOUR_MS);
+    assert!(!resolve_in_older_image(&mut host, -60_000));
+}
+
+/// Each result lies in the future too, as if the clock went back during each lookup.
+#[test]
+fn a_group_begins_at_most_one_resolution_in_ten_seconds_while_the_clock_keeps_going_back() {
+    let mut host = group_with_a_future_resolution(HOUR_MS);
+    for resolutions in 2..5 {
+        subscribe(&mut host, "m", &[], "a.*");
+        assert!(resolve_in_older_image(&mut host, HOUR_MS));
+        for ms in [0, 10_000] {
+            host.advance(ms);
+            subscribe(&mut host, "m", &[], "a.*");
+            assert_eq!(host.regex_resolutions, resolutions);
+        }
+        host.advance(1);
+    }
 }

@@ -114,8 +114,7 @@ impl Simulation {
     /// exactly once (GN-2, GM-2), a group is subscribed to its members' topics (GN-13), heartbeats
     /// write nothing (GN-11), and every request has a response (GM-11).
     pub(crate) fn converge(&mut self) {
-        // As in Kafka, a regex is not resolved again until the wall clock has passed its resolution.
-        self.clock_skew_ms = self.max_resolution_skew_ms;
+        self.clock_skew_ms = 0;
         for client in &mut self.clients {
             client.in_flight_request = None;
             client.sends_full_heartbeat = true;

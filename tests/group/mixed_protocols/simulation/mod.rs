@@ -174,8 +174,6 @@ pub(crate) struct Simulation {
     last_topic_id: u128,
     now: i64,
     clock_skew_ms: i64,
-    /// The most that the wall clock was ahead when a resolution of regexes began.
-    max_resolution_skew_ms: i64,
     log: Vec<Entry>,
     /// The length of the log when the groups were last compared with it.
     compared_log_end: usize,
@@ -247,7 +245,6 @@ impl Simulation {
             last_topic_id: 0,
             now: 1_000_000,
             clock_skew_ms: 0,
-            max_resolution_skew_ms: 0,
             log: Vec::new(),
             compared_log_end: 0,
             uncommitted_end_offsets: Vec::new(),
@@ -357,8 +354,6 @@ impl Simulation {
                 }
                 GroupOutput::Respond { request, response } => responses.push((request, response)),
                 GroupOutput::ResolveRegexes { group_id, regexes, .. } => {
-                    self.max_resolution_skew_ms =
-                        self.max_resolution_skew_ms.max(self.clock_skew_ms);
                     self.regex_resolutions.push_back(self.look_up(group_id, regexes));
                 }
                 other => panic!("{other:?}"),
