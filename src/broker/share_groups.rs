@@ -30,8 +30,8 @@ impl GroupShard {
         self.coordinator.share_heartbeat(request, heartbeat, env);
     }
 
-    /// `ShareGroupDescribe`: returns the committed state of a group. O(members and partitions), and
-    /// O(uncommitted changes).
+    /// `ShareGroupDescribe`: returns the committed state of a group. O(members and partitions), plus
+    /// a [committed read](crate::group::GroupCoordinator#reads-of-committed-state).
     ///
     /// # Errors
     /// `InvalidGroupId`, `GroupNotFound`, `Coordinator`.

@@ -223,6 +223,8 @@ pub(crate) struct Journal<U, T, S> {
     /// The heap size of the records and undo entries of `writes`.
     write_bytes: usize,
     undo: VecDeque<U>,
+    /// The position of the first entry of `undo`: how many entries commits have dropped.
+    undo_start: u64,
     deferred: VecDeque<Deferred<T>>,
     failed: VecDeque<(T, WriteFailure)>,
 }
@@ -249,6 +251,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             has_warned_of_offsets: false,
             write_bytes: 0,
             undo: VecDeque::new(),
+            undo_start: 0,
             deferred: VecDeque::new(),
             failed: VecDeque::new(),
         }
@@ -493,6 +496,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             self.last_committed = write.id;
             self.write_bytes -= write.record_bytes + write.undo.bytes;
             self.undo.drain(..write.undo.entries);
+            self.undo_start += write.undo.entries as u64;
             self.store.commit_to(write.undo.store_end);
         }
         heap::trim(&mut self.writes);
@@ -554,6 +558,17 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
     /// The undo entries, oldest first. Rolling them all back gives the committed state.
     pub(crate) fn undo_entries(&self) -> impl DoubleEndedIterator<Item = &U> {
         self.undo.iter()
+    }
+
+    /// The position after the last undo entry. An entry keeps its position when earlier ones are
+    /// committed. The positions of entries that are dropped from the end are used again.
+    pub(crate) fn undo_end(&self) -> u64 {
+        self.undo_start + self.undo.len() as u64
+    }
+
+    /// The undo entry that ends at this position, unless it is committed. O(1).
+    pub(crate) fn undo_before(&self, end: u64) -> Option<&U> {
+        self.undo.get(usize::try_from(end.checked_sub(self.undo_start + 1)?).ok()?)
     }
 
     /// Like `undo_entries`, but mutable, to update what a rollback would restore.

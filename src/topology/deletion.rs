@@ -146,7 +146,7 @@ impl TopologyManager {
     /// [`handle_timeout`](Self::handle_timeout) calls it when it is due.
     ///
     /// O(k log k), where k is [`uncleaned_count`](Self::uncleaned_count), no matter how many other
-    /// groups there are.
+    /// groups there are. That includes k calls of [`Groups::committed`].
     pub fn start_cleanup(&mut self, groups: &impl Groups, now: Monotonic) -> Cleanup {
         if !self.is_active() {
             return Cleanup::Idle;

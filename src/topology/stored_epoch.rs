@@ -257,7 +257,8 @@ pub trait Groups {
     /// The latest state of the group, including uncommitted records.
     fn latest(&self, group_id: &str) -> Option<StreamsGroup>;
 
-    /// The committed state of the group, as of the high watermark.
+    /// The committed state of the group, as of the high watermark. A cleanup reads it twice for each
+    /// of its groups, so its cost should not grow with the uncommitted records of other groups.
     fn committed(&self, group_id: &str) -> Option<StreamsGroup>;
 
     /// Whether the latest state of the group has this member.

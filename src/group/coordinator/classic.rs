@@ -274,7 +274,7 @@ impl GroupCoordinator {
     }
 
     /// `DescribeGroups` for one group. A group's creation or deletion is visible once it is
-    /// committed. O(1).
+    /// committed. It costs a [committed read](Self#reads-of-committed-state).
     ///
     /// # Errors
     /// [`NoSuchGroup`](ClassicGroupError::NoSuchGroup) and

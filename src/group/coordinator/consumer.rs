@@ -253,7 +253,7 @@ impl GroupCoordinator {
     }
 
     /// `ConsumerGroupDescribe`: returns the committed state of a consumer group. O(members and
-    /// partitions), and O(uncommitted changes).
+    /// partitions), plus a [committed read](Self#reads-of-committed-state).
     ///
     /// # Errors
     /// `NoGroup`, `NotConsumer`, `Unavailable`.

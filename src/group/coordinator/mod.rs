@@ -83,6 +83,12 @@ type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 ///
 /// The [module](super) lists what a host calls, and when.
 ///
+/// # Reads of committed state
+///
+/// A call that reads the committed state of one group first finds the group's uncommitted changes.
+/// That is O(1) if the group has none, and otherwise linear in them. If the group does not exist, or
+/// its creation is not committed yet, the call visits the uncommitted changes of all groups.
+///
 /// # A consumer joins
 ///
 /// ```
@@ -407,11 +413,12 @@ impl GroupCoordinator {
     }
 
     /// Inserts a group, replacing the group `found` with the same id. Returns its key and the undo
-    /// entry.
+    /// entry, which must be the journal's next one unless the group is replayed.
     fn put_group(&mut self, found: Option<GroupKey>, id: &str, kind: Kind) -> (GroupKey, Undo) {
         self.created_groups += 1;
         let (backoff, charge) = (Backoff::default(), Charge::default());
-        let group = Group { id: id.into(), serial: self.created_groups, kind, backoff, charge };
+        let (serial, undo_end) = (self.created_groups, self.runtime.journal.undo_end() + 1);
+        let group = Group { id: id.into(), serial, kind, backoff, charge, undo_end };
         let (key, before) = match found {
             Some(key) => {
                 group.subscribe(&mut self.subscriptions);

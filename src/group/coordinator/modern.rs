@@ -176,7 +176,7 @@ impl GroupCoordinator {
         key: GroupKey,
         env: &GroupEnv<'e>,
     ) -> Option<ModernGroupMut<'c, K>> {
-        let (Group { id, serial, kind, backoff, charge }, totals) =
+        let (Group { id, serial, kind, backoff, charge, undo_end }, totals) =
             self.groups.get_with_totals(key)?;
         let group = K::downcast_mut(kind)?;
         let (settings, context) =
@@ -190,6 +190,7 @@ impl GroupCoordinator {
             context,
             settings,
             journal: &mut self.runtime.journal,
+            undo_end,
             timers: &mut self.runtime.timers,
             subscriptions: &mut self.subscriptions,
             stats: &mut self.stats,

@@ -138,7 +138,8 @@ impl GroupCoordinator {
     /// `OffsetFetch`, for one group. O(partitions).
     ///
     /// Without `require_stable` it responds at once with the replicated offsets, and validates the
-    /// member against the committed state. Otherwise the response waits for all earlier writes.
+    /// member by a [committed read](Self#reads-of-committed-state). Otherwise the response waits for
+    /// all earlier writes.
     pub fn fetch_offsets(
         &mut self,
         request: RequestId,

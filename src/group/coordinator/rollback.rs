@@ -17,6 +17,7 @@ use crate::group::runtime::{GroupEnv, GroupKey, GroupWriteId, MemberKey, Rollbac
 use crate::group::share::Share;
 use crate::group::streams::Streams;
 use crate::group::subscriptions::HashRetention;
+use crate::slab::existing;
 use crate::sort::sort_by_key;
 use crate::time::Monotonic;
 
@@ -44,6 +45,17 @@ impl Undo {
             Self::Streams(undo) => undo.group,
             #[cfg(feature = "share")]
             Self::Share(undo) => undo.group,
+        }
+    }
+
+    /// The `undo_end` of the group before this entry's change; `None` if it did not exist.
+    fn previous_end(&self) -> Option<u64> {
+        match self {
+            Self::Group { before, .. } => before.as_ref().map(|group| group.undo_end),
+            Self::Consumer(undo) => Some(undo.previous_end),
+            Self::Streams(undo) => Some(undo.previous_end),
+            #[cfg(feature = "share")]
+            Self::Share(undo) => Some(undo.previous_end),
         }
     }
 
@@ -249,11 +261,10 @@ impl GroupCoordinator {
     }
 
     fn roll_back_record<K: SupportedType>(&mut self, undo: ModernUndo<K>) -> Option<DroppedTimers> {
-        let group = self.groups.get_mut(undo.group);
-        let group = group.and_then(|Group { id, kind, .. }| Some((id, K::downcast_mut(kind)?)));
-        debug_assert!(group.is_some(), "undo entries are applied newest first");
-        group
-            .and_then(|(id, group)| group.roll_back_with_timers(id, undo, &mut self.runtime.timers))
+        let Group { id, kind, undo_end, .. } = self.groups.existing_mut(undo.group)?;
+        *undo_end = undo.previous_end;
+        // Undo entries are applied newest first, so the group has the type of this one.
+        existing(K::downcast_mut(kind))?.roll_back_with_timers(id, undo, &mut self.runtime.timers)
     }
 
     fn roll_back_group(&mut self, key: GroupKey, before: Option<Box<Group>>) {
@@ -276,15 +287,27 @@ impl GroupCoordinator {
         self.emptied_groups.push(key);
     }
 
-    /// Returns the committed state of a group. O(1), and O(uncommitted group changes).
+    /// Returns the committed state of a group. O(uncommitted changes of that group).
+    ///
+    /// If the group does not exist, or its creation is uncommitted, a removed group may have had its
+    /// id. The search for that one is O(uncommitted changes of all groups).
     pub(super) fn committed_group(&self, group_id: &str) -> Option<CommittedGroup<'_>> {
-        let live = |key| Some((key, CommittedGroup::new(self.groups.get(key)?)));
-        let mut found = self.groups.key(group_id).and_then(live);
-        for change in self.runtime.journal.undo_entries().rev() {
+        let journal = &self.runtime.journal;
+        let live = self.groups.key(group_id).and_then(|key| Some((key, self.groups.get(key)?)));
+        // The journal drops the entry of a creation without records, so `undo_end` can be too high.
+        let mut end = journal.undo_end().min(live.map_or(u64::MAX, |(_, group)| group.undo_end));
+        let mut found = live.map(|(key, group)| (key, CommittedGroup::new(group)));
+        while let Some(change) = journal.undo_before(end) {
+            #[cfg(test)]
+            tests::count_step();
+            end -= 1;
             let key = change.group();
             if found.as_ref().is_none_or(|(found, _)| *found == key) {
                 let before = change.before(found.take().map(|(_, group)| group));
                 found = before.filter(|group| group.id == group_id).map(|group| (key, group));
+                if let Some(previous_end) = change.previous_end().filter(|_| found.is_some()) {
+                    end = end.min(previous_end);
+                }
             }
         }
         found.map(|(_, group)| group)
@@ -332,5 +355,132 @@ impl<'a> CommittedGroup<'a> {
     /// The state of `group` before its uncommitted records.
     pub(super) fn state<K: SupportedType + 'a>(&self, group: &ModernGroup<K>) -> K::State {
         self.undo_log::<K>().next_back().map_or_else(|| K::state(group), |undo| undo.state)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::String;
+    use alloc::{format, vec};
+    use core::cell::Cell;
+
+    use super::*;
+    use crate::group::streams::{DescriptionEpochs, StreamsConfig, StreamsHeartbeat};
+    use crate::group::{GroupConfig, GroupOutput};
+    use crate::group_record::{StreamsTopology, Subtopology};
+    use crate::metadata::ClusterImage;
+    use crate::topology::{Cleanup, Fencing, Groups, Plugin, TopologyConfig, TopologyManager};
+    use crate::{ErrorCode, RequestId, SeededRandom, Timestamp};
+
+    std::thread_local! {
+        static STEPS: Cell<usize> = const { Cell::new(0) };
+    }
+
+    /// Counts an undo entry that the read of a group visits.
+    pub(super) fn count_step() {
+        STEPS.set(STEPS.get() + 1);
+    }
+
+    fn steps_of(run: impl FnOnce()) -> usize {
+        STEPS.set(0);
+        run();
+        STEPS.get()
+    }
+
+    /// Creates empty streams groups.
+    fn create(groups: &mut GroupCoordinator, ids: &[String], env: &mut GroupEnv<'_>) {
+        let source_topics = vec!["in".into()];
+        let subtopology = Subtopology { id: "0".into(), source_topics, ..Default::default() };
+        let topology = StreamsTopology { epoch: 0, subtopologies: vec![subtopology] };
+        for group_id in ids {
+            let leave = StreamsHeartbeat {
+                group_id,
+                member_id: "m",
+                member_epoch: -1,
+                ..Default::default()
+            };
+            let join = StreamsHeartbeat {
+                member_epoch: 0,
+                rebalance_timeout_ms: 1,
+                topology: Some(&topology),
+                active_tasks: Some(&[]),
+                standby_tasks: Some(&[]),
+                warmup_tasks: Some(&[]),
+                process_id: Some("p"),
+                ..leave
+            };
+            groups.streams_heartbeat(RequestId(1), &join, env);
+            groups.streams_heartbeat(RequestId(2), &leave, env);
+        }
+    }
+
+    fn store(groups: &mut GroupCoordinator, ids: &[String], stored: i32, env: &mut GroupEnv<'_>) {
+        let epochs = ids.iter().map(|id| (&**id, DescriptionEpochs { stored, failed: -1 }));
+        groups.write_description_epochs(0, &epochs.collect::<Vec<_>>(), env);
+    }
+
+    /// Commits all writes, or rejects them.
+    fn flush(groups: &mut GroupCoordinator, result: Result<(), ErrorCode>, env: &mut GroupEnv<'_>) {
+        while let Some(output) = groups.poll() {
+            if let GroupOutput::Append(write) = output {
+                let offset = groups.runtime.journal.log_end_offset;
+                groups.appended(write.id(), result.map(|()| offset), env);
+                groups.committed(groups.runtime.journal.log_end_offset, env);
+            }
+        }
+    }
+
+    /// The steps for each of `count` groups with a description, while as many others have
+    /// uncommitted changes: to start a cleanup, to read a group whose barrier is uncommitted, to
+    /// check the committed barrier, and to read a group whose last change was rolled back.
+    fn steps_per_group(count: usize) -> [usize; 4] {
+        let [described, expiring, new, newer] = ["described", "expiring", "new", "newer"]
+            .map(|name| (0..count).map(|it| format!("{name}-{it}")).collect::<Vec<_>>());
+        let (now, time) = (Monotonic::from_millis(0), Timestamp::from_millis(1));
+        let (image, random) = (&ClusterImage::new(), &mut SeededRandom::new(1));
+        let env = &mut GroupEnv { now, time, image, random };
+        let streams = StreamsConfig::default().with_description_plugin(true);
+        let groups =
+            &mut GroupCoordinator::new(GroupConfig::default().with_streams_groups(streams));
+        groups.loaded_at(0, 0, env);
+        create(groups, &described, env);
+        create(groups, &expiring, env);
+        store(groups, &described, 0, env);
+        flush(groups, Ok(()), env);
+        let config = TopologyConfig::default().with_plugin(Plugin::Present(Fencing::Tokens));
+        let mut manager = TopologyManager::new(config);
+        manager.loaded(0, now).unwrap();
+        for id in &described {
+            manager.observe(id, (&*groups).latest(id).as_ref());
+        }
+        let read = |groups: &GroupCoordinator, stored| {
+            let stored_of = |id| groups.committed_topology_epochs(id).unwrap().description.stored;
+            steps_of(|| assert!(described.iter().all(|id| stored_of(id) == stored)))
+        };
+
+        env.time = time.saturating_add(600_000);
+        groups.inspect().sweep(env);
+        assert_eq!(groups.runtime.journal.undo_entries().count(), count);
+        let mut cleanup = Cleanup::Idle;
+        let start = steps_of(|| cleanup = manager.start_cleanup(&&*groups, now));
+        let Cleanup::Started(operation) = cleanup else { unreachable!() };
+        assert!(manager.poll_effect().is_some());
+        store(groups, &described, -2, env);
+        let uncommitted = read(groups, 0);
+
+        flush(groups, Ok(()), env);
+        create(groups, &new, env);
+        let check = steps_of(|| manager.written(operation, Ok(()), &&*groups, env.random, now));
+        assert_eq!(manager.stats().plugin_calls, count as u64);
+
+        store(groups, &described, -1, env);
+        flush(groups, Err(ErrorCode::NotEnoughReplicas), env);
+        create(groups, &newer, env);
+        [start, uncommitted, check, read(groups, -2)].map(|steps| steps.div_ceil(count))
+    }
+
+    #[test]
+    fn a_cleanup_visits_no_uncommitted_change_of_another_group() {
+        assert_eq!([50, 500].map(steps_per_group), [[0, 1, 0, 0]; 2]);
     }
 }

@@ -214,7 +214,7 @@ impl GroupCoordinator {
     }
 
     /// `StreamsGroupDescribe`: returns the committed state of a streams group. O(size of the
-    /// group), and O(uncommitted changes).
+    /// group), plus a [committed read](Self#reads-of-committed-state).
     ///
     /// # Errors
     /// `GroupNotFound`, `Disabled`, `Unavailable`.
@@ -260,7 +260,8 @@ impl GroupCoordinator {
         epochs_of(self.groups.find(group_id)?.1)
     }
 
-    /// The committed topology epochs of a streams group. O(uncommitted changes).
+    /// The committed topology epochs of a streams group. It costs a
+    /// [committed read](Self#reads-of-committed-state): O(1) for a group without uncommitted changes.
     pub fn committed_topology_epochs(&self, group_id: &str) -> Option<TopologyEpochs> {
         let committed = self.committed_group(group_id)?;
         Some(committed.state(Streams::downcast(committed.kind)?).epochs)

@@ -28,6 +28,9 @@ pub(super) struct Group {
     pub(super) backoff: Backoff,
     /// What the totals of the [`GroupTable`] include for this group.
     pub(super) charge: Charge,
+    /// The journal's position after the group's last undo entry. If it is too low, reads return
+    /// uncommitted state. If it is too high, they only take longer.
+    pub(super) undo_end: u64,
 }
 
 impl Named for Group {

@@ -33,6 +33,8 @@ pub(in crate::group) struct ModernGroupMut<'c, K: GroupType> {
     /// The broker's configs with the group's overrides.
     pub(in crate::group) settings: ModernSettings,
     pub(in crate::group) journal: &'c mut dyn GroupJournal<ModernUndo<K>>,
+    /// The journal's position after the group's last undo entry.
+    pub(in crate::group) undo_end: &'c mut u64,
     pub(in crate::group) timers: &'c mut Timers<TimerKey>,
     pub(in crate::group) subscriptions: &'c mut Subscriptions,
     pub(in crate::group) stats: &'c mut GroupStats,
@@ -57,7 +59,8 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         change.put(self.id, self.journal.records());
         let (had_members, state) = (!self.group.is_empty(), K::state(self.group));
         if let Some(entry) = self.group.apply(change) {
-            self.journal.push_undo(ModernUndo { group: self.key, entry, state });
+            let undo = ModernUndo { group: self.key, entry, state, previous_end: *self.undo_end };
+            *self.undo_end = self.journal.push_undo(undo);
         }
         if had_members && self.group.is_empty() {
             self.group.empty_since = Some(self.time);

@@ -14,6 +14,8 @@ pub(in crate::group) struct ModernUndo<K: GroupType> {
     pub(in crate::group) entry: UndoEntry<K>,
     /// The state of the group before the record.
     pub(in crate::group) state: K::State,
+    /// The journal's position after the group's previous undo entry.
+    pub(in crate::group) previous_end: u64,
 }
 
 impl<K: GroupType> ModernUndo<K> {

@@ -200,7 +200,8 @@ pub(super) trait Store: UndoLog {
 /// does not depend on other group types. The methods forward to [`Journal`].
 pub(super) trait GroupJournal<U> {
     fn records(&mut self) -> &mut Records;
-    fn push_undo(&mut self, undo: U);
+    /// Returns the position after the entry.
+    fn push_undo(&mut self, undo: U) -> u64;
     fn fits_batch(&self, records: RecordsSize) -> bool;
     fn split_point(&mut self);
     fn pending_bytes(&self) -> usize;
@@ -212,8 +213,9 @@ impl<G, U: From<G> + HeapSize, T, S: Store> GroupJournal<G> for Journal<U, T, S>
         &mut self.records
     }
 
-    fn push_undo(&mut self, undo: G) {
+    fn push_undo(&mut self, undo: G) -> u64 {
         Self::push_undo(self, undo.into());
+        self.undo_end()
     }
 
     fn fits_batch(&self, records: RecordsSize) -> bool {

@@ -5,6 +5,7 @@ mod allocations;
 mod arbitrary_heartbeats;
 mod batches;
 mod classic_client;
+mod committed_groups;
 mod committed_reads;
 mod complexity;
 mod consumers;
