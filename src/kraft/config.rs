@@ -86,8 +86,8 @@ pub struct ReplicaConfig {
     /// any other name the replica finds no address for a voter. It then logs a warning.
     pub listener: ListenerName,
     /// `controller.quorum.bootstrap.servers`: the nodes used to discover the leader, with ids from
-    /// -2 downwards. List all nodes that may become voters, the local one too. If this is empty, the
-    /// static voters are used.
+    /// -2 downwards. List all nodes that may become voters, the local one too, each with its
+    /// advertised address. If this is empty, the static voters are used.
     pub bootstrap: Vec<Node>,
     /// Whether the replica may become a voter, because the process is a controller. Such a replica
     /// flushes fetched records before it acknowledges them. On by default.

@@ -120,6 +120,12 @@
 //! | leaves out [`poll_effect`](voter_changes::VoterChanges::poll_effect) or [`close`](voter_changes::VoterChanges::close) of `VoterChanges` | The request gets no response. |
 //! | leaves out [`handle_timeout`](voter_changes::VoterChanges::handle_timeout) of `VoterChanges` | A change that cannot complete gets its response only when the next one arrives. |
 //!
+//! # Damage to the quorum
+//!
+//! A replica also warns, without `host_must`, of what only an operator can repair: two leaders of
+//! one epoch, a voter that has lost its records, a second node with the leader's id, a peer with
+//! another cluster id, and a node that fails to become a voter. `docs/modules/kraft.md` explains each.
+//!
 //! # From formatting to the first start
 //!
 //! ```

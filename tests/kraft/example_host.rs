@@ -33,6 +33,7 @@ mod on_sockets;
 mod under_load;
 
 use crate::choices::Choices;
+use crate::damage::{EMPTIED_VOTER, damage};
 use crate::events::without_host_mistakes;
 use crate::seed::storage_seeds;
 use bytes::Bytes;
@@ -269,7 +270,10 @@ fn no_acknowledged_write_is_lost() {
             reads: BTreeMap::new(),
             coverage: Rc::clone(&coverage),
         };
-        without_host_mistakes(|| run.run()).unwrap();
+        let mut warnings = damage(|| without_host_mistakes(|| run.run()).unwrap());
+        // The network delays fetches, so one from offset 0 can arrive after later ones.
+        warnings.retain(|warning| *warning != EMPTIED_VOTER);
+        assert_eq!(warnings, [""; 0]);
     }
     let coverage = coverage.borrow();
     println!("{coverage:#?}");

@@ -3,8 +3,8 @@
 //!
 //! | Subject | Modules |
 //! |---|---|
-//! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `follower`, `peer_requests`, `snapshots`, `state_machine`, `invalid_messages`, `epoch_limit`, `stale_results`, `stalls`, `auto_join_and_update`, `zero_timeouts`, `monitoring` |
-//! | a host that leaves out a call, or makes a wrong one; a peer that responds with any error | `mistakes`, `wrong_calls`, `peer_errors` |
+//! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `follower`, `leader_search`, `peer_requests`, `snapshots`, `state_machine`, `invalid_messages`, `epoch_limit`, `stale_results`, `stalls`, `auto_join_and_update`, `zero_timeouts`, `monitoring` |
+//! | a host that leaves out a call, or makes a wrong one; a peer that responds with any error; a damaged quorum | `mistakes`, `wrong_calls`, `peer_errors`, `damage` |
 //! | the calls that spare a host its own code; the example host through crashes | `recovery`, `requests`, `example_host` |
 //! | one leader | `leadership`, `appends`, `fetches`, `administration`, `replica_changes`, `resignation` |
 //! | several replicas, one of which is being removed | `removed_voters` |
@@ -43,6 +43,7 @@ mod change_model;
 mod choices;
 mod control_log;
 mod control_log_model;
+mod damage;
 mod elections;
 mod epoch_limit;
 mod example_host;
@@ -51,6 +52,7 @@ mod follower;
 mod format;
 mod invalid_messages;
 mod leader_invariants;
+mod leader_search;
 mod leader_state;
 mod leadership;
 mod log_index;

@@ -1,5 +1,6 @@
 //! The limit of one request in flight to each node, and the backoff after a failure.
 
+use crate::kraft::config::ReplicaConfig;
 use crate::kraft::effect::{Correlation, ReplicaEffect};
 use crate::kraft::message::{Node, Request};
 use crate::kraft::voter_changes::Connection;
@@ -27,6 +28,14 @@ pub(super) struct SendOutcome {
     pub(super) wait_ms: i64,
 }
 
+/// A series of fetches from bootstrap servers, none of which has had a useful response yet.
+#[derive(Clone, Copy, Debug)]
+struct Search {
+    started_at: Monotonic,
+    /// The index after that of the last chosen server.
+    next_index: usize,
+}
+
 /// The connections of a replica. Kafka: `RequestManager`.
 ///
 /// A node that is known by two ids, as a voter and as a bootstrap server, has two connections.
@@ -35,23 +44,23 @@ pub(super) struct Connections {
     /// Sorted by node id. A node without an entry is idle, so a follower usually has one entry.
     states: Vec<(i32, ConnectionState)>,
     bootstrap_servers: Vec<Node>,
+    search: Option<Search>,
+    fetch_timeout_ms: i64,
     retry_backoff_ms: i64,
     request_timeout_ms: i64,
     next_correlation_id: u64,
 }
 
 impl Connections {
-    pub(super) fn new(
-        bootstrap_servers: Vec<Node>,
-        retry_backoff_ms: u32,
-        request_timeout_ms: u32,
-    ) -> Self {
+    pub(super) fn new(bootstrap_servers: Vec<Node>, config: &ReplicaConfig) -> Self {
         Self {
             states: Vec::new(),
             bootstrap_servers,
-            retry_backoff_ms: retry_backoff_ms.into(),
+            search: None,
+            fetch_timeout_ms: config.quorum.fetch_timeout_ms.into(),
+            retry_backoff_ms: config.retry_backoff_ms.into(),
             // A request that times out at once would be retried in a busy loop.
-            request_timeout_ms: i64::from(request_timeout_ms).max(1),
+            request_timeout_ms: i64::from(config.request_timeout_ms).max(1),
             next_correlation_id: 0,
         }
     }
@@ -135,8 +144,13 @@ impl Connections {
 
     /// Returns the first idle bootstrap server, searching from a random index; `None` while a
     /// request is in flight to any node. Consumes one random number if no request is in flight.
+    ///
+    /// `Deviation:` Kafka always chooses at random, so it can wait for one silent server again and
+    /// again. Here the servers take turns once a search has lasted a fetch timeout. The address of
+    /// `leader` then comes last, since the leader is asked between the servers anyway.
     pub(super) fn find_ready_bootstrap_server(
         &mut self,
+        leader: Option<&Node>,
         now: Monotonic,
         random: &mut dyn Random,
     ) -> Option<Node> {
@@ -144,10 +158,22 @@ impl Connections {
             return None;
         }
         let count = u32::try_from(self.bootstrap_servers.len()).ok().and_then(NonZeroU32::new)?;
-        let start = usize::try_from(random.below(count)).unwrap_or_default();
-        let (before, after) = self.bootstrap_servers.split_at_checked(start)?;
-        let mut ready = after.iter().chain(before);
-        ready.find(|node| self.state(node.id).is_none()).cloned()
+        let random_index = usize::try_from(random.below(count)).unwrap_or_default();
+        let started_at = self.search.map_or(now, |search| search.started_at);
+        let (start, leader) = match self.search {
+            Some(search) if now.millis_since(started_at) >= self.fetch_timeout_ms => {
+                (search.next_index, leader)
+            }
+            _ => (random_index, None),
+        };
+        let is_leader = |node: &Node| {
+            leader.is_some_and(|leader| leader.host == node.host && leader.port == node.port)
+        };
+        let servers = self.bootstrap_servers.iter().enumerate();
+        let ready = servers.filter(|(_, node)| self.state(node.id).is_none());
+        let (index, node) = ready.min_by_key(|&(index, node)| (is_leader(node), index < start))?;
+        self.search = Some(Search { started_at, next_index: index + 1 });
+        Some(node.clone())
     }
 
     /// Milliseconds until a request may be sent to a bootstrap server.
@@ -184,7 +210,10 @@ impl Connections {
             return;
         }
         match connection {
-            Connection::Free => self.reset(correlation.node),
+            Connection::Free => {
+                self.reset(correlation.node);
+                self.search = None;
+            }
             Connection::BackOff => {
                 self.set_state(correlation.node, ConnectionState::BackingOff { failed_at: now });
             }
@@ -200,5 +229,6 @@ impl Connections {
     /// Drops all requests in flight: their responses do not apply to the next state.
     pub(super) fn reset_all(&mut self) {
         self.states.clear();
+        self.search = None;
     }
 }

@@ -97,7 +97,7 @@ impl Replica {
     /// leader may have added the observer to the voters and then failed permanently, before the
     /// observer fetched that change. An election may then be impossible without the observer's
     /// pre-vote.
-    fn has_fetch_timed_out(&self, now: Monotonic) -> bool {
+    pub(super) fn has_fetch_timed_out(&self, now: Monotonic) -> bool {
         matches!(self.quorum.state(), EpochState::Follower(state) if state.remaining_fetch_ms(now) == 0)
     }
 

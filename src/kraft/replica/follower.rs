@@ -8,10 +8,11 @@ use crate::events::debug;
 use crate::kraft::effect::{ReplicaEffect, Reply};
 use crate::kraft::epoch::{EpochState, Follower, ReplicaRole};
 use crate::kraft::leader::end_quorum_backoff_ms;
+use crate::kraft::log::OffsetAndEpoch;
 use crate::kraft::message::{
     AddVoterRequest, Answer, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchRecordsRequest,
-    FetchSnapshotRequest, FetchedRecords, KnownHighWatermark, LogBatch, Request, RequestHeader,
-    UpdateVoterRequest,
+    FetchSnapshotRequest, FetchedRecords, KnownHighWatermark, LogBatch, PartitionAnswer, Request,
+    RequestHeader, UpdateVoterRequest,
 };
 use crate::kraft::voter_changes::Connection;
 use crate::kraft::voters::{Endpoints, ReplicaKey};
@@ -107,6 +108,7 @@ impl Replica {
         if let Some(error) = self.check_sender(leader_id, epoch) {
             return Ok(Some(error));
         }
+        self.check_leader_id(Some(leader_id), epoch, context.now);
         let names_local_replica = Some(leader_id) == self.config.quorum.local_id;
         if names_local_replica || self.contradicts_known_leader(Some(leader_id), epoch) {
             return Ok(Some(ErrorCode::InvalidRequest));
@@ -123,7 +125,7 @@ impl Replica {
     pub(super) fn contradicts_known_leader(&self, leader_id: Option<i32>, epoch: i32) -> bool {
         let known_leader = self.leader_id();
         epoch == self.quorum.epoch()
-            && leader_id.is_some()
+            && leader_id.is_some_and(|leader_id| leader_id >= 0)
             && known_leader.is_some()
             && leader_id != known_leader
     }
@@ -270,15 +272,19 @@ impl Replica {
         self.send_voter_change(request, context)
     }
 
+    /// Whether the replica adds itself to the voters while it is an observer.
+    pub(super) fn may_auto_join(&self) -> bool {
+        self.config.auto_join
+            && self.config.may_vote()
+            && self.control_log.kraft_version().is_reconfiguration_supported()
+    }
+
     /// Polls a follower that is an observer. Returns the milliseconds until the next poll.
     pub(super) fn poll_observer(&mut self, context: &mut Context<'_>) -> i64 {
         debug_assert_eq!(self.role(), ReplicaRole::Follower);
         let EpochState::Follower(follower) = self.quorum.state() else { return i64::MAX };
-        let may_auto_join = self.config.can_become_voter
-            && self.config.auto_join
-            && self.control_log.kraft_version().is_reconfiguration_supported()
-            && follower.update_voter_due(context.now);
-        let Some(local) = self.config.quorum.local_node().filter(|_| may_auto_join) else {
+        let is_join_due = self.may_auto_join() && follower.update_voter_due(context.now);
+        let Some(local) = self.config.quorum.local_node().filter(|_| is_join_due) else {
             return self.fetch_from_best_node(context);
         };
         // This node id may still be a voter with another directory id. That voter has to be removed
@@ -347,12 +353,13 @@ impl Replica {
         if !self.may_send_fetch() {
             return i64::MAX;
         }
-        match self.connections.find_ready_bootstrap_server(context.now, context.random) {
+        let (leader, now) = (self.leader_node(), context.now);
+        match self.connections.find_ready_bootstrap_server(leader.as_ref(), now, context.random) {
             Some(node) => {
                 let request = self.fetch_request();
                 self.send(node, request, context).wait_ms
             }
-            None => self.connections.bootstrap_backoff_ms(context.now),
+            None => self.connections.bootstrap_backoff_ms(now),
         }
     }
 
@@ -396,21 +403,23 @@ impl Replica {
     /// Handles the leader's fetch response. Returns whether the connection is ready or backs off.
     pub(super) fn handle_fetch_response(
         &mut self,
-        fetched: FetchedRecords<Vec<LogBatch>>,
+        response: PartitionAnswer<FetchedRecords<Vec<LogBatch>>>,
         context: &mut Context<'_>,
     ) -> Result<Connection, Fatal> {
-        let EpochState::Follower(follower) = self.quorum.state() else {
+        let PartitionAnswer { error, leader_id, epoch, body: fetched } = response;
+        if !error.is_none() || self.role() != ReplicaRole::Follower {
             return Ok(Connection::BackOff);
-        };
-        let known_high_watermark = follower.high_watermark();
+        }
+        // A divergence from committed records is fatal, whichever leader reports it. A replica that
+        // only waited would mix the two logs after the next election.
+        let truncation = fetched.diverging.map(|end| self.truncation_offset(end)).transpose()?;
+        // `Deviation:` Kafka stores the records of a second leader, which continue another log.
+        if self.contradicts_known_leader(leader_id, epoch) {
+            return Ok(Connection::BackOff);
+        }
         let mut made_progress = true;
-        if let Some(diverging) = fetched.diverging {
-            if let Some(high_watermark) =
-                known_high_watermark.filter(|offset| diverging.offset < *offset)
-            {
-                return Err(Fatal::Diverged { offset: diverging.offset, high_watermark });
-            }
-            self.truncate(self.log.truncation_offset(diverging))?;
+        if let Some(end_offset) = truncation {
+            self.start_log_change(ReplicaEffect::Truncate { end_offset });
         } else if let Some(snapshot) = fetched.snapshot {
             // `Deviation:` Kafka accepts any id. The replica would restart in the snapshot's epoch,
             // and continue its log at the snapshot's offset.
@@ -441,6 +450,8 @@ impl Replica {
                 self.discard_snapshot_download();
             }
         }
+        self.damage_check.is_caught_up =
+            fetched.high_watermark.is_some_and(|offset| offset <= self.log.end_offset());
         if let Some(follower) = self.existing_follower_mut() {
             follower.fetch_succeeded(context.now);
         }
@@ -476,13 +487,19 @@ impl Replica {
         is_empty || old_end_offset < self.log.end_offset()
     }
 
-    fn truncate(&mut self, end_offset: i64) -> Result<(), Fatal> {
+    /// The offset at which a log that diverges from the leader's must end. Fails if that would
+    /// remove committed records.
+    fn truncation_offset(&self, diverging: OffsetAndEpoch) -> Result<i64, Fatal> {
+        let known_high_watermark = self.quorum.state().high_watermark();
+        if let Some(high_watermark) = known_high_watermark.filter(|it| diverging.offset < *it) {
+            return Err(Fatal::Diverged { offset: diverging.offset, high_watermark });
+        }
+        let end_offset = self.log.truncation_offset(diverging);
         let high_watermark = self.log.committed_offset();
         if end_offset < high_watermark {
             return Err(Fatal::Diverged { offset: end_offset, high_watermark });
         }
-        self.start_log_change(ReplicaEffect::Truncate { end_offset });
-        Ok(())
+        Ok(end_offset)
     }
 
     /// Applies the leader's high watermark.

@@ -119,6 +119,10 @@ impl Replica {
         if let Some(error) = self.check_is_leader(request.leader_epoch) {
             return (error, body);
         }
+        // The voter may have fetched further while this fetch was delayed.
+        if batch_base_offset.is_some() {
+            self.check_fetcher(request, context.now);
+        }
         let OffsetAndEpoch { offset, epoch } = request.log_end;
         let latest_snapshot =
             self.log.latest_snapshot().filter(|id| offset == 0 && *id != OffsetAndEpoch::BOOTSTRAP);

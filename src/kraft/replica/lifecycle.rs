@@ -1,6 +1,7 @@
 //! A replica's lifecycle: start, timeouts, resignation and shutdown.
 
 use super::connections::Connections;
+use super::damage::DamageCheck;
 use super::delayed_fetches::DelayedFetches;
 use super::epoch_limit::EpochLimit;
 use super::listener::ListenerContext;
@@ -160,8 +161,7 @@ impl Replica {
             now,
         )?;
 
-        let connections =
-            Connections::new(bootstrap_servers, config.retry_backoff_ms, config.request_timeout_ms);
+        let connections = Connections::new(bootstrap_servers, &config);
         let mut replica = Self {
             config,
             quorum: started.quorum,
@@ -184,6 +184,7 @@ impl Replica {
             counters: Counters::default(),
             host_calls: CallCheck::default(),
             report_check: ReportCheck::default(),
+            damage_check: DamageCheck::default(),
         };
         replica.run_handler(now, random, |replica, context: &mut Context<'_>| {
             let may_start_election = matches!(

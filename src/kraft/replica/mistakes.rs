@@ -36,13 +36,14 @@ impl HostCall for Call {
 }
 
 impl Replica {
-    /// Warns if the host keeps leaving out a call. O(1).
+    /// Warns if the host keeps leaving out a call, or if the replica fails to become a voter. O(1).
     #[inline]
     pub(super) fn check_host_calls(&mut self, now: Monotonic) {
         if self.host_calls.is_due(now) {
             let missing = self.missing_call(now);
             self.report_check.has_unusable_response = false;
             self.host_calls.record(missing, now).inspect(|it| it.warn());
+            self.check_voter_status(now);
         }
     }
 

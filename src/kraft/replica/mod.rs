@@ -38,6 +38,8 @@ mod mistakes;
 
 mod wrong_values;
 
+mod damage;
+
 pub use lifecycle::{ResignError, StartReplicaError, Storage};
 pub use recovery::{Discard, Recovery};
 pub use stats::ReplicaStats;
@@ -53,6 +55,7 @@ use crate::random::Random;
 use crate::time::Monotonic;
 use alloc::collections::VecDeque;
 use connections::Connections;
+use damage::DamageCheck;
 use delayed_fetches::DelayedFetches;
 use epoch_limit::EpochLimit;
 use leader::RejectedFetches;
@@ -234,6 +237,7 @@ pub struct Replica {
     counters: Counters,
     host_calls: CallCheck<Call>,
     report_check: ReportCheck,
+    damage_check: DamageCheck,
 }
 
 impl Replica {

@@ -6,7 +6,7 @@ use super::epoch_limit::EpochSource;
 use super::mistakes::Call;
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
-use crate::events::{error, warn};
+use crate::events::error;
 use crate::kraft::effect::{Correlation, Persist, ReplicaEffect, Reply};
 use crate::kraft::epoch::ReplicaRole;
 use crate::kraft::message::{Answer, Node, PartitionAnswer, Request, RequestHeader, Response};
@@ -24,6 +24,8 @@ enum EarlyExit {
     Fatal(Fatal),
     /// Only the response's epoch and leader matter, and they have been applied.
     Handled(Connection),
+    /// The peer has another cluster id.
+    OtherCluster,
 }
 
 impl From<Fatal> for EarlyExit {
@@ -52,6 +54,10 @@ impl Replica {
             replica.next_poll = Some(now);
             let connection = match replica.dispatch_response(correlation, response, context) {
                 Ok(connection) | Err(EarlyExit::Handled(connection)) => connection,
+                Err(EarlyExit::OtherCluster) => {
+                    replica.warn_of_other_cluster(correlation.node, now);
+                    Connection::BackOff
+                }
                 Err(EarlyExit::Fatal(fatal)) => return Err(fatal),
             };
             replica.connections.on_response(correlation, connection, now);
@@ -91,8 +97,8 @@ impl Replica {
                 self.on_quorum_epoch_response(responder_id);
             }
             Response::Fetch(response) => {
-                let fetched = self.handle_and_extract_body(response, context)?;
-                return Ok(self.handle_fetch_response(fetched, context)?);
+                let response = self.handle_and_extract_partition(response, context)?;
+                return Ok(self.handle_fetch_response(response, context)?);
             }
             Response::FetchSnapshot(response) => {
                 let response = self.handle_and_extract_partition(response, context)?;
@@ -178,6 +184,7 @@ impl Replica {
         endpoints: impl FnOnce(&ListenerName) -> Endpoints,
         context: &mut Context<'_>,
     ) -> Result<(), EarlyExit> {
+        self.check_leader_id(leader_id, epoch, context.now);
         // After a leader restarts with an empty disk, the other replicas still name it as leader.
         // It does not lead and cannot follow itself, so it treats the leader as unknown. Kafka
         // terminates on such a response until another leader is elected.
@@ -205,7 +212,6 @@ impl Replica {
         {
             // `Deviation:` Kafka terminates here. One faulty peer must not stop a replica.
             if self.contradicts_known_leader(leader_id, epoch) {
-                warn!(epoch, ?leader_id, "a response names another leader of the epoch");
                 return Err(EarlyExit::Handled(Connection::BackOff));
             }
             let transition_count = self.quorum.generation();
@@ -393,6 +399,7 @@ impl Replica {
 const fn handle_top_level_error(error: ErrorCode) -> Result<(), EarlyExit> {
     Err(match error {
         ErrorCode::ClusterAuthorizationFailed => EarlyExit::Fatal(Fatal::Unauthorised),
+        ErrorCode::InconsistentClusterId => EarlyExit::OtherCluster,
         _ => EarlyExit::Handled(Connection::BackOff),
     })
 }

@@ -116,6 +116,10 @@ impl Replica {
         if self.role() != ReplicaRole::Follower {
             return Connection::BackOff;
         }
+        // A second leader has another log, and may have other bytes under the same snapshot id.
+        if self.contradicts_known_leader(response.leader_id, response.epoch) {
+            return Connection::BackOff;
+        }
         let FetchedSnapshot { snapshot, size, position, bytes } = response.body;
         if response.error == ErrorCode::SnapshotNotFound
             || snapshot.offset < 0
