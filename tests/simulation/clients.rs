@@ -36,7 +36,7 @@ impl Cluster {
         let epoch = replica.epoch();
         let count = i64::try_from(values.len()).expect("a few");
         if let Ok(last) = replica.prepare_append(epoch, values, clock) {
-            node.prepared_appends.push((last + 1 - count, last));
+            node.prepared_appends.push((last + 1 - count, last, clock));
             replica.schedule_append(clock).expect("is the leader");
         }
         self.execute_effects(index)

@@ -6,6 +6,7 @@ use crate::event::{Event, EventQueue};
 use crate::in_flight::InFlightRequests;
 use crate::injected_bug::InjectedBug;
 use crate::lasting_faults::LastingFaults;
+use crate::limits::Timers;
 use crate::node::{Node, Release, StateMachine, config, key, static_voter, vary, voter};
 use crate::replica_invariants::{InputKind, check_log_matches_disk};
 use crate::rng::Rng;
@@ -408,6 +409,7 @@ fn new_node(
         blocked_at: None,
         pending_requests: BTreeMap::new(),
         in_flight: InFlightRequests::default(),
+        timers: Timers::default(),
         state_machine: StateMachine::default(),
         prepared_appends: Vec::new(),
         snapshot_bytes_received: 0,

@@ -60,7 +60,7 @@ impl Cluster {
     }
 
     /// Makes the leader resign.
-    fn resign(&mut self) -> Result<(), String> {
+    pub(crate) fn resign(&mut self) -> Result<(), String> {
         let Some(index) = self.leader() else { return Ok(()) };
         let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);

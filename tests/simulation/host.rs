@@ -7,8 +7,9 @@ use crate::coverage::Transition;
 use crate::event::Event;
 use crate::injected_bug::InjectedBug;
 use crate::lasting_faults::NodeFault;
+use crate::limits::{check_deadline, check_effect, check_idle_leader};
 use crate::message::{inject_error, response};
-use crate::node::{index_of, voter};
+use crate::node::{id, index_of, voter};
 use crate::replica_invariants::{
     check_idle, check_invariants, check_leader_change, check_request, check_response,
     check_state_change, observable_state,
@@ -74,6 +75,7 @@ impl Cluster {
     pub(crate) fn execute_effects(&mut self, index: usize) -> Result<(), String> {
         for _ in 0..MAX_CALLS_PER_INSTANT {
             self.record_transitions(index)?;
+            self.check_damage(index, None)?;
             while let Some(effect) =
                 self.nodes[index].replica.as_mut().and_then(Replica::poll_effect)
             {
@@ -113,7 +115,7 @@ impl Cluster {
         }
     }
 
-    fn block(&mut self, index: usize, ms: i64) {
+    pub(crate) fn block(&mut self, index: usize, ms: i64) {
         let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
         node.blocked_at.get_or_insert(clock);
@@ -156,6 +158,10 @@ impl Cluster {
         }
         let (node, replica) = (&self.nodes[index], self.nodes[index].replica.as_ref());
         check_idle(node, replica.expect("node is up"), clock)?;
+        if self.bug.is_none() {
+            check_idle_leader(node, clock)?;
+        }
+        self.check_damage(index, None)?;
         let Some(deadline) = deadline else { return Ok(()) };
         let at = node.simulation_time(deadline, now);
         let node = &mut self.nodes[index];
@@ -169,10 +175,14 @@ impl Cluster {
     fn check_node(&mut self, index: usize) -> Result<(), String> {
         let now = self.now;
         let persists_votes = self.bug != Some(InjectedBug::VoteNotPersisted);
+        let clock = self.nodes[index].clock(now);
+        if self.bug.is_none() {
+            check_deadline(&mut self.nodes[index], clock)?;
+        }
         let node = &self.nodes[index];
         check_invariants(node, &mut self.safety, persists_votes)?;
         let Some(replica) = &node.replica else { return Ok(()) };
-        let observed = observable_state(node, replica, node.clock(now));
+        let observed = observable_state(node, replica, clock);
         check_state_change(node, &observed, self.input_kind)?;
         let state = observed.state;
         let before = self.nodes[index].observed.replace(observed);
@@ -216,6 +226,11 @@ impl Cluster {
         if let Some(lasting) = &mut self.lasting {
             lasting.requests.record(index, &effect, now)?;
         }
+        // Timeouts run from the input that has caused the effect.
+        let clock = self.nodes[index].blocked_at.unwrap_or_else(|| self.nodes[index].clock(now));
+        if self.bug.is_none() {
+            check_effect(&self.nodes[index], &effect, clock)?;
+        }
         match effect {
             ReplicaEffect::Persist(persist) => {
                 self.safety.on_election_persisted(&self.nodes[index], &persist)?;
@@ -230,16 +245,14 @@ impl Cluster {
                 if bug != Some(InjectedBug::VoteNotPersisted) {
                     check_request(node, &request)?;
                 }
-                // The request timeout runs from the input that has caused the request.
-                let clock = node.blocked_at.unwrap_or_else(|| node.clock(now));
-                let timeout_ms = node.config.request_timeout_ms;
+                node.timers.last_contact.insert(id(index_of(&to)), clock);
                 // A resigned replica sends `EndQuorumEpoch` once more, and leaves the epoch in the
                 // same call.
                 let is_past_epoch = matches!(&request, Request::EndQuorumEpoch(end)
                     if end.epoch < node.state.epoch);
                 if !is_past_epoch {
                     node.in_flight
-                        .record_request(to.id, correlation, &request, clock, timeout_ms)
+                        .record_request(to.id, correlation, &request, clock, &node.config)
                         .map_err(|conflict| format!("node {index}: {conflict}"))?;
                 }
                 self.send(index, index_of(&to), correlation, request);

@@ -1,8 +1,8 @@
 //! The in-flight requests of a replica, as its host sees them.
 
 use kafka_coordination::Monotonic;
-use kafka_coordination::kraft::Correlation;
 use kafka_coordination::kraft::message::Request;
+use kafka_coordination::kraft::{Correlation, ReplicaConfig};
 use std::collections::BTreeMap;
 
 /// A request in flight.
@@ -25,9 +25,12 @@ pub(crate) enum ResponseStatus {
     Stale,
 }
 
-/// The in-flight requests, by the node id of their destination.
+/// The in-flight requests and the times of the last failures, by the node id of their destination.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct InFlightRequests(BTreeMap<i32, InFlight>);
+pub(crate) struct InFlightRequests {
+    requests: BTreeMap<i32, InFlight>,
+    failures: BTreeMap<i32, Monotonic>,
+}
 
 const fn is_fetch(request: &Request) -> bool {
     matches!(request, Request::Fetch(_) | Request::FetchSnapshot(_))
@@ -43,10 +46,14 @@ impl InFlightRequests {
         correlation: Correlation,
         request: &Request,
         now: Monotonic,
-        timeout_ms: u32,
+        config: &ReplicaConfig,
     ) -> Result<(), String> {
-        let mut waiting = self.0.iter().filter(|(_, in_flight)| {
-            now.millis_since(in_flight.sent_at) < i64::from(timeout_ms)
+        let backoff_ms = i64::from(config.retry_backoff_ms);
+        if self.failures.get(&to).is_some_and(|at| now.millis_since(*at) < backoff_ms) {
+            return Err(format!("{request:?} goes to {to} during its backoff"));
+        }
+        let mut waiting = self.requests.iter().filter(|(_, in_flight)| {
+            now.millis_since(in_flight.sent_at) < i64::from(config.request_timeout_ms)
                 && !matches!(in_flight.request, Request::ApiVersions)
         });
         let conflict = waiting.find(|(node, in_flight)| {
@@ -55,8 +62,24 @@ impl InFlightRequests {
         if let Some((node, in_flight)) = conflict {
             return Err(format!("{request:?} goes to {to}, and {:?} to {node}", in_flight.request));
         }
-        self.0.insert(to, InFlight { correlation, request: request.clone(), sent_at: now });
+        self.requests.insert(to, InFlight { correlation, request: request.clone(), sent_at: now });
         Ok(())
+    }
+
+    /// Records that a request has failed, so that its connection must back off. The connection of an
+    /// abandoned `ApiVersions` request is free.
+    pub(crate) fn record_failure(
+        &mut self,
+        correlation: Correlation,
+        now: Monotonic,
+        timeout_ms: u32,
+    ) {
+        let failed = self.requests.iter().filter(|(_, it)| {
+            it.correlation == correlation
+                && it.request != Request::ApiVersions
+                && now.millis_since(it.sent_at) < i64::from(timeout_ms)
+        });
+        self.failures.extend(failed.map(|(to, _)| (*to, now)));
     }
 
     /// Records a received response.
@@ -66,9 +89,10 @@ impl InFlightRequests {
         now: Monotonic,
         timeout_ms: u32,
     ) -> ResponseStatus {
-        let entry = self.0.iter().find(|(_, in_flight)| in_flight.correlation == correlation);
+        let entry =
+            self.requests.iter().find(|(_, in_flight)| in_flight.correlation == correlation);
         let Some(to) = entry.map(|(to, _)| *to) else { return ResponseStatus::Stale };
-        let Some(in_flight) = self.0.remove(&to) else { return ResponseStatus::Stale };
+        let Some(in_flight) = self.requests.remove(&to) else { return ResponseStatus::Stale };
         if now.millis_since(in_flight.sent_at) < i64::from(timeout_ms) {
             ResponseStatus::Expected(in_flight.request)
         } else {
@@ -78,11 +102,16 @@ impl InFlightRequests {
 
     /// The requests in flight, with their correlation ids.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Correlation, &Request)> {
-        self.0.values().map(|in_flight| (in_flight.correlation, &in_flight.request))
+        self.requests.values().map(|in_flight| (in_flight.correlation, &in_flight.request))
+    }
+
+    /// A request in flight that was sent at this time.
+    pub(crate) fn sent_at(&self, time: Monotonic) -> Option<Correlation> {
+        self.requests.values().find(|it| it.sent_at == time).map(|it| it.correlation)
     }
 
     /// Removes all requests, as the replica does when its role changes.
     pub(crate) fn clear(&mut self) {
-        self.0.clear();
+        *self = Self::default();
     }
 }

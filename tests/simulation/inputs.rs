@@ -8,8 +8,9 @@ use crate::event::Event;
 use crate::in_flight::{InFlightRequests, ResponseStatus};
 use crate::injected_bug::InjectedBug;
 use crate::lasting_faults::NodeFault;
+use crate::limits::Timers;
 use crate::message::dispatch_request;
-use crate::node::{Node, PendingRequest, StateMachine, directory_id};
+use crate::node::{self, Node, PendingRequest, StateMachine, directory_id};
 use crate::prediction::{self, Prediction};
 use crate::replica_invariants::InputKind;
 use crate::transitions::{self, State};
@@ -30,6 +31,7 @@ impl Cluster {
         node.incarnation += 1;
         node.pending_requests.clear();
         node.in_flight = InFlightRequests::default();
+        node.timers = Timers::default();
         node.state_machine = StateMachine::default();
         node.prepared_appends.clear();
         (node.snapshot_bytes_received, node.hidden_end_offset) = (0, 0);
@@ -126,6 +128,10 @@ impl Cluster {
         self.next_request += 1;
         let response = dispatch_request(node, id, &request, release, now);
         let received_at = node.clock(now);
+        node.timers.last_contact.insert(node::id(from), received_at);
+        if matches!(request, Request::Fetch(_) | Request::FetchSnapshot(_)) {
+            node.timers.senders.insert(node::id(from));
+        }
         let pending = PendingRequest {
             sender: Some((from, correlation)),
             request: Some(request),
@@ -138,6 +144,7 @@ impl Cluster {
             }
         }
         self.check_prediction(to, &prediction)?;
+        self.check_damage(to, Some(from))?;
         if bug == Some(InjectedBug::CommitsEarlierEpochs)
             && let Some(offset) =
                 buggy_replica::high_watermark_ignoring_epoch_start(&self.nodes[to])
@@ -171,6 +178,14 @@ impl Cluster {
             self.input_kind = InputKind::FromLeader;
         }
         let node = &mut self.nodes[to];
+        node.timers.last_contact.insert(node::id(from), clock);
+        // `UpdateRaftVoter` counts for check-quorum once the voter has responded to the probe.
+        if matches!(response, Response::ApiVersions { .. }) {
+            node.timers.senders.insert(node::id(from));
+        }
+        if matches!(response, Response::Failed(_)) {
+            node.in_flight.record_failure(correlation, clock, timeout_ms);
+        }
         match node.in_flight.record_response(correlation, clock, timeout_ms) {
             ResponseStatus::Expected(request) => {
                 let prediction = prediction::predict_response(node, &request, &response);

@@ -1,10 +1,10 @@
 //! Deterministic simulation of a metadata quorum, with a virtual clock, network and disk, and fault
 //! injection.
 //!
-//! Each seed determines one run. After every event the invariants of [`safety`] and
-//! [`replica_invariants`] are checked. After the faults end, the cluster has to make progress
-//! within a time limit; if it is in one of the known [`stuck`] states, an [`operator`] repairs it
-//! first. All seeds together have to hit every coverage point in [`coverage`].
+//! Each seed determines one run. After every event the invariants of [`safety`],
+//! [`replica_invariants`], [`limits`] and [`damage`] are checked. After the faults end, the cluster
+//! has to make progress within a time limit; if it is in one of the known [`stuck`] states, an
+//! [`operator`] repairs it first. All seeds together have to hit every coverage point in [`coverage`].
 //!
 //! In a second mode the faults do not end. A healthy majority then has to make [`progress`] despite
 //! [`lasting_faults`] of the other nodes, and without an operator.
@@ -31,6 +31,7 @@ mod cases;
 mod clients;
 mod cluster;
 mod coverage;
+mod damage;
 mod disk;
 mod event;
 mod fault_injection;
@@ -39,6 +40,7 @@ mod in_flight;
 mod injected_bug;
 mod inputs;
 mod lasting_faults;
+mod limits;
 mod message;
 mod network;
 mod node;
@@ -52,6 +54,7 @@ mod scenario_config;
 mod scripted;
 #[path = "../support/seed.rs"]
 mod seed;
+mod silent_nodes;
 mod stuck;
 mod transitions;
 mod writes;
@@ -284,22 +287,22 @@ bug_detection_tests! {
     finds_an_acknowledgement_before_flush: SkipsFlush at 4,
     finds_a_skipped_truncation: SkipsTruncation at 6,
     finds_voters_that_are_stale_after_a_restart: StaleVoters at 83,
-    finds_a_log_that_loses_its_last_batch: LosesLastBatch at 50,
+    finds_a_log_that_loses_its_last_batch: LosesLastBatch at 83,
     finds_a_snapshot_that_is_not_installed: SnapshotKeepsLog at 0,
     finds_votes_that_are_always_granted: AlwaysGrantsVotes at 6,
-    finds_votes_that_are_granted_to_shorter_logs: GrantsToShorterLogs at 12,
+    finds_votes_that_are_granted_to_shorter_logs: GrantsToShorterLogs at 40,
     finds_a_vote_that_counts_twice: CountsVotesTwice at 34,
     finds_a_vote_of_an_earlier_epoch_that_counts: CountsOldVotes at 18,
-    finds_a_leader_that_reuses_its_epoch_after_a_restart: ReusesEpochAfterRestart at 8,
+    finds_a_leader_that_reuses_its_epoch_after_a_restart: ReusesEpochAfterRestart at 11,
     finds_a_high_watermark_above_the_committed_offset: InflatesHighWatermark at 6,
     finds_an_inflated_fetch_offset: InflatesFetchOffset at 4,
-    finds_an_observer_counted_for_the_high_watermark: CountsObserverFetches at 8,
+    finds_an_observer_counted_for_the_high_watermark: CountsObserverFetches at 12,
     finds_a_fetch_counted_despite_another_directory_id: IgnoresDirectoryId at 56,
     finds_a_commit_before_the_leaders_epoch_is_committed: CommitsEarlierEpochs at 4,
-    finds_a_truncation_of_committed_records: TruncatesCommitted at 101,
+    finds_a_truncation_of_committed_records: TruncatesCommitted at 104,
     finds_a_delivery_of_uncommitted_records: DeliversUncommitted at 4,
     finds_an_accepted_stale_fetch_response: AcceptsStaleRecords at 482,
-    finds_control_records_skipped_after_a_truncation: SkipsReplacedControlRecords at 38,
+    finds_control_records_skipped_after_a_truncation: SkipsReplacedControlRecords at 42,
     finds_a_change_of_two_voters_at_once: TwoVotersAtOnce at 15,
-    finds_a_removed_leader_that_does_not_resign: RemovedLeaderKeepsLeading at 8,
+    finds_a_removed_leader_that_does_not_resign: RemovedLeaderKeepsLeading at 21,
 }

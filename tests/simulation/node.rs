@@ -2,6 +2,7 @@
 
 use crate::disk::Disk;
 use crate::in_flight::InFlightRequests;
+use crate::limits::Timers;
 use crate::rng::Rng;
 use crate::transitions::State;
 use kafka_coordination::Monotonic;
@@ -91,9 +92,11 @@ pub(crate) struct Node {
     pub(crate) blocked_at: Option<Monotonic>,
     pub(crate) pending_requests: BTreeMap<RequestId, PendingRequest>,
     pub(crate) in_flight: InFlightRequests,
+    pub(crate) timers: Timers,
     pub(crate) state_machine: StateMachine,
-    /// The first and last offset of each `prepare_append` call whose records are not appended yet.
-    pub(crate) prepared_appends: Vec<(i64, i64)>,
+    /// The first offset, the last offset and the time of each `prepare_append` call whose records are
+    /// not appended yet.
+    pub(crate) prepared_appends: Vec<(i64, i64, Monotonic)>,
     /// The number of snapshot bytes received so far.
     pub(crate) snapshot_bytes_received: usize,
     /// The simulation time at which `handle_timeout` is called next.
@@ -182,6 +185,9 @@ pub(crate) fn vary(config: &mut ReplicaConfig, rng: &mut Rng) {
     config.election_backoff_max_ms = 300 + rng.below_u32(1_000);
     config.retry_backoff_ms = 5 + rng.below_u32(40);
     config.fetch_snapshot_max_bytes = 500 << rng.below(4);
+    // A batch then has the records of several appends, which take 15 bytes each.
+    config.append_linger_ms = rng.below_u32(300);
+    config.max_batch_bytes = 110 + rng.below(150);
 }
 
 impl Node {

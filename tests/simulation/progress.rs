@@ -10,7 +10,8 @@
 //! - A commit while the cluster is in the state of a [`Limit`].
 //! - That a node catches up if it keeps restarting or cannot flush, since it cannot store the records.
 //! - That a node outside the voters finds a new leader if some of its peers do not respond. No leader
-//!   announces itself to it. It asks bootstrap servers at random, or only the voters of its own log.
+//!   announces itself to it. It asks its bootstrap servers, or only the voters of its own log.
+//!   [`crate::silent_nodes`] bounds the search of an observer whose peers are silent.
 //! - That a download ends although its snapshot is deleted. The hosts keep their snapshots and logs
 //!   once the faults last, as the guide demands for the time of a download.
 //! - That elections end for good while messages are lost. Two losses in a row can outlast check-quorum.

@@ -30,17 +30,23 @@ impl State {
 
 thread_local! {
     static ENTERED_STATES: RefCell<Vec<State>> = const { RefCell::new(Vec::new()) };
+    static DAMAGE: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
     static EXPECTED_MISTAKE: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
-/// A subscriber that records only transitions. The simulated hosts make all calls that they must, so it
-/// panics if the crate reports a mistake of a host, unless a scenario makes it on purpose.
+/// The target of the warnings of damage to the quorum.
+const DAMAGE_TARGET: &str = "kafka_coordination::kraft::replica::damage";
+
+/// A subscriber that records only transitions and warnings of damage. The simulated hosts make all calls
+/// that they must, so it panics if the crate reports a mistake of a host, unless a scenario makes it on
+/// purpose.
 struct TransitionSubscriber;
 
 impl Subscriber for TransitionSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.target().starts_with("kafka_coordination::kraft::replica")
             && ["state", "host_must"].iter().any(|name| metadata.fields().field(name).is_some())
+            || metadata.target() == DAMAGE_TARGET
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {
@@ -54,6 +60,9 @@ impl Subscriber for TransitionSubscriber {
     fn event(&self, event: &Event<'_>) {
         let mut fields = EventFields::default();
         event.record(&mut fields);
+        if event.metadata().target() == DAMAGE_TARGET {
+            return DAMAGE.with_borrow_mut(|warnings| warnings.push(fields.message));
+        }
         if !fields.host_must.is_empty() {
             let named = fields.host_must.trim_matches('"');
             return assert_eq!(Some(named), EXPECTED_MISTAKE.take(), "a mistake of the host");
@@ -71,6 +80,7 @@ struct EventFields {
     state: String,
     leader: String,
     host_must: String,
+    message: String,
     epoch: i32,
 }
 
@@ -100,6 +110,7 @@ impl Visit for EventFields {
             "state" => &mut self.state,
             "leader" => &mut self.leader,
             "host_must" => &mut self.host_must,
+            "message" => &mut self.message,
             _ => return,
         };
         write!(string, "{value:?}").expect("writing to a string cannot fail");
@@ -113,12 +124,17 @@ pub(crate) fn start_recording() {
         tracing::subscriber::set_global_default(TransitionSubscriber)
             .expect("there is no other subscriber");
     });
-    let _ = take();
+    let _ = (take(), take_damage());
 }
 
 /// Returns the transitions since the last call.
 pub(crate) fn take() -> Vec<State> {
     ENTERED_STATES.with_borrow_mut(std::mem::take)
+}
+
+/// Returns the messages of the warnings of damage since the last call.
+pub(crate) fn take_damage() -> Vec<String> {
+    DAMAGE.take()
 }
 
 /// Runs a step in which the crate has to report exactly this mistake of the host.

@@ -14,7 +14,7 @@ impl Cluster {
         let node = &mut self.nodes[index];
         let (base, last) = (batch.base_offset, batch.last_offset);
         if matches!(batch.content, BatchContent::Records(_)) {
-            let is_split = |&(first, end): &(i64, i64)| {
+            let is_split = |&(first, end, _): &(i64, i64, _)| {
                 first < base && end >= base || first <= last && end > last
             };
             if node.prepared_appends.iter().any(is_split) {
@@ -23,7 +23,7 @@ impl Cluster {
                     node.prepared_appends
                 ));
             }
-            node.prepared_appends.retain(|(_, end)| *end > last);
+            node.prepared_appends.retain(|(_, end, _)| *end > last);
         }
         let is_control = control_records(&batch).is_some();
         node.disk.append(batch).map_err(|error| format!("node {index}: {error}"))?;

@@ -2,7 +2,7 @@
 
 use super::{Completion, Host, SentRequest, observe};
 use kafka_coordination::kraft::inside::EpochState;
-use kafka_coordination::kraft::message::{Answer, Node, Request};
+use kafka_coordination::kraft::message::{Answer, BatchContent, LogBatch, Node, Request};
 use kafka_coordination::kraft::voters::Endpoints;
 use kafka_coordination::kraft::{
     Correlation, ElectionState, Fatal, ReplicaEffect, ReplicaRole, Reply,
@@ -11,8 +11,16 @@ use kafka_coordination::kraft::{
 impl Host<'_> {
     pub(super) fn execute_effects(&mut self) {
         let max_effects = 100 + 4 * self.pending_requests.len() + self.disk.log.len();
+        let mut data_batches = 0;
         for count in 0.. {
             let Some(effect) = self.replica.poll_effect() else { return };
+            if let ReplicaEffect::Append(LogBatch { content: BatchContent::Records(_), .. }) =
+                effect
+            {
+                // The last one was still open.
+                assert!(data_batches <= self.config.max_batches, "too many batches have waited");
+                data_batches += 1;
+            }
             assert!(count < max_effects, "too many effects at once");
             self.execute_effect(effect);
         }

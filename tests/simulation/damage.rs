@@ -1,0 +1,42 @@
+//! A replica warns of damage to its quorum only if the run has injected a fault that explains it.
+
+use crate::cluster::Cluster;
+use crate::lasting_faults::{FaultKind, NodeFault};
+use crate::node::key;
+use crate::transitions;
+
+impl Cluster {
+    /// Checks the warnings of the node's last input. `sender` is the node whose request that was.
+    pub(crate) fn check_damage(&self, index: usize, sender: Option<usize>) -> Result<(), String> {
+        let has_new_disk = |index: usize| self.nodes[index].key() != key(index);
+        let is_explained = |warning: &String| {
+            if warning.contains("fetches from offset 0") {
+                // Either the sender has lost its records, or its later fetches have overtaken this one.
+                sender.is_some_and(|it| has_new_disk(it) || self.nodes[it].disk.end_offset() > 0)
+            } else {
+                warning.contains("still no voter")
+                    && (has_new_disk(index) || self.cannot_join(index))
+            }
+        };
+        // An injected bug is to be found by the invariants that it violates.
+        match transitions::take_damage().iter().find(|it| self.bug.is_none() && !is_explained(it)) {
+            Some(warning) => Err(format!("node {index} warns without a cause: {warning}")),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether a lasting fault of this node, or of the leader, can make its auto-join fail.
+    fn cannot_join(&self, index: usize) -> bool {
+        let Some(lasting) = self.lasting.as_ref().filter(|_| self.scenario_config.auto_join) else {
+            return false;
+        };
+        let is_faulty = |index| {
+            self.fault_of(index) != NodeFault::None
+                || (0..self.nodes.len())
+                    .any(|peer| !lasting.connects(index, peer) && !lasting.core.contains(&index))
+        };
+        lasting.kind == FaultKind::RemovedVoters
+            || is_faulty(index)
+            || self.leader().is_some_and(is_faulty)
+    }
+}
