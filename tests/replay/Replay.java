@@ -2,6 +2,7 @@ package replay;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import java.io.IOException;
+import java.nio.charset.CharacterCodingException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
@@ -104,7 +105,7 @@ public final class Replay {
 
     /** Keeps the text of each scenario that has Kafka's results. After an error it writes nothing. */
     private static boolean write(Folder folder, Path file) throws IOException {
-        List<String> text = new ArrayList<>(Files.readAllLines(file));
+        List<String> text = new ArrayList<>(readLines(file));
         List<Line> lines = Line.all(file);
         int written = 0;
         for (Line line : lines) {
@@ -131,6 +132,14 @@ public final class Replay {
         return true;
     }
 
+    private static List<String> readLines(Path file) throws IOException {
+        try {
+            return Files.readAllLines(file);
+        } catch (CharacterCodingException namesNoFile) {
+            throw new IOException(file + " is not UTF-8");
+        }
+    }
+
     /** Where {@code name} is an input, the scenario's own name is in {@code case}. */
     static JsonNode nameOf(JsonNode scenario) {
         return scenario.path(scenario.has("case") ? "case" : "name");
@@ -140,7 +149,7 @@ public final class Replay {
     private record Line(Path file, int index, String text) {
         static List<Line> all(Path file) throws IOException {
             List<Line> lines = new ArrayList<>();
-            for (String text : Files.readAllLines(file)) {
+            for (String text : readLines(file)) {
                 lines.add(new Line(file, lines.size(), text));
             }
             return lines.stream().filter(line -> !line.text().isBlank()).toList();
