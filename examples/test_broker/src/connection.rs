@@ -36,11 +36,17 @@ impl Read for &Socket {
         // On Windows, `shutdown` does not wake a read. One that times out may lose bytes, so a peek waits.
         if cfg!(windows) {
             self.0.set_read_timeout(Some(SHUTDOWN_CHECK_INTERVAL))?;
-            while self.0.peek(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::TimedOut) {}
+            while self.0.peek(&mut [0]).is_err_and(|error| is_windows_timeout(&error)) {}
             self.0.set_read_timeout(None)?;
         }
         (&*self.0).read(buffer)
     }
+}
+
+/// Whether a read on Windows has only reached its timeout, which can also show as `ERROR_IO_PENDING`.
+fn is_windows_timeout(error: &io::Error) -> bool {
+    const ERROR_IO_PENDING: i32 = 997;
+    error.kind() == ErrorKind::TimedOut || error.raw_os_error() == Some(ERROR_IO_PENDING)
 }
 
 pub(crate) struct Listener {
@@ -205,5 +211,19 @@ impl Connection<'_> {
 
     fn call(&self, call: impl FnOnce(&mut Broker) -> Result<(), CallError>) -> Option<()> {
         self.server.call(|host| host.with_broker(call))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_windows_timeout;
+    use std::io::{Error, ErrorKind};
+
+    #[test]
+    fn a_peek_is_repeated_for_both_errors_of_a_timeout_and_not_after_a_shutdown() {
+        const WSAESHUTDOWN: i32 = 10058;
+        assert!(is_windows_timeout(&ErrorKind::TimedOut.into()));
+        assert!(is_windows_timeout(&Error::from_raw_os_error(997)));
+        assert!(!is_windows_timeout(&Error::from_raw_os_error(WSAESHUTDOWN)));
     }
 }
