@@ -4,13 +4,14 @@
 use crate::log_directory::LogDirectoryId;
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use thiserror::Error;
 
 /// `meta.properties`: the node and the cluster that a log directory belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the properties of version 1")]
 pub struct MetaProperties {
-    /// `cluster.id`.
+    /// `cluster.id`. Kafka's tool takes any string for it, even the empty one.
     pub cluster_id: String,
     /// `node.id`.
     pub node_id: i32,
@@ -25,7 +26,7 @@ pub struct MetaProperties {
 pub enum MetaPropertiesError {
     #[error("meta.properties has no valid {property}")]
     Property { property: &'static str },
-    #[error("meta.properties belongs to node {node_id} of cluster {cluster_id}")]
+    #[error("meta.properties belongs to node {node_id} of cluster {}", .cluster_id.escape_debug())]
     Owner { cluster_id: String, node_id: i32 },
 }
 
@@ -34,24 +35,26 @@ impl MetaProperties {
     pub const FILE: &'static str = "meta.properties";
 
     /// Parses the file, with one property on each line. Version 0, which a broker with `ZooKeeper`
-    /// wrote, has `broker.id` in place of `node.id`.
+    /// wrote, has `broker.id` in place of `node.id`. The cluster id has the escapes of Java's
+    /// `Properties`, and blanks after it belong to it.
     ///
     /// # Errors
     /// [`MetaPropertiesError::Property`].
     pub fn parse(content: &str) -> Result<Self, MetaPropertiesError> {
-        let get = |key: &str| {
+        let escaped = |key: &str| {
             let mut properties = content.lines().filter_map(|line| line.split_once(['=', ':']));
             let (_, value) = properties.rfind(|(name, _)| name.trim() == key)?;
-            // Java escapes `=`, `:`, `#` and `!` in values.
-            Some(value.trim().replace('\\', ""))
+            Some(value.trim_ascii_start().trim_end_matches('\r'))
         };
+        // Java escapes the padding of a directory id.
+        let get = |key| Some(escaped(key)?.trim().replace('\\', ""));
         let invalid = |property| MetaPropertiesError::Property { property };
         let node_key = match get("version").as_deref() {
             Some("0") => "broker.id",
             Some("1") => "node.id",
             _ => return Err(invalid("version")),
         };
-        let cluster_id = get("cluster.id").filter(|id| !id.is_empty());
+        let cluster_id = escaped("cluster.id").and_then(unescape);
         let node_id = get(node_key).and_then(|id| id.parse().ok()).filter(|&id| id >= 0);
         let directory_id = get("directory.id").map(|id| {
             let id = LogDirectoryId::parse(&id).filter(|id| !id.is_reserved());
@@ -64,9 +67,10 @@ impl MetaProperties {
         })
     }
 
-    /// The file's content.
+    /// The file's content. It is ASCII, since Kafka reads the file as Latin-1.
     pub fn to_file(&self) -> String {
         let Self { cluster_id, node_id, directory_id } = self;
+        let cluster_id = escape(cluster_id);
         let directory = directory_id.map(|id| format!("directory.id={id}\n")).unwrap_or_default();
         format!("#\ncluster.id={cluster_id}\n{directory}node.id={node_id}\nversion=1\n")
     }
@@ -84,6 +88,44 @@ impl MetaProperties {
             node_id: self.node_id,
         })
     }
+}
+
+/// The letters that stand for a control character after a backslash.
+const ESCAPES: [(char, char); 4] = [('t', '\t'), ('n', '\n'), ('f', '\x0c'), ('r', '\r')];
+
+/// Escapes a value as Java's `Properties` does for a stream of bytes.
+fn escape(value: &str) -> String {
+    let units = value.encode_utf16().enumerate().map(|(index, unit)| {
+        let character = char::from_u32(unit.into()).unwrap_or(char::REPLACEMENT_CHARACTER);
+        match (index, character, ESCAPES.iter().find(|it| it.1 == character)) {
+            (_, _, Some((letter, _))) => format!(r"\{letter}"),
+            (0, ' ', _) | (_, '\\' | '=' | ':' | '#' | '!', _) => format!(r"\{character}"),
+            (_, ' '..='~', _) => character.into(),
+            _ => format!(r"\u{unit:04X}"),
+        }
+    });
+    units.collect()
+}
+
+/// Reverses [`escape`]. Returns `None` for half of a surrogate pair. A backslash that starts no
+/// escape is dropped, also at the end or in a malformed `\u`: earlier releases wrote ids unescaped.
+fn unescape(value: &str) -> Option<String> {
+    let (mut units, mut characters) = (Vec::new(), value.chars());
+    while let Some(mut character) = characters.next() {
+        if character == '\\' {
+            let Some(letter) = characters.next() else { break };
+            let mut rest = characters.clone();
+            let unit = (0..4).try_fold(0, |sum, _| Some(sum * 16 + rest.next()?.to_digit(16)?));
+            if let ('u', Some(unit)) = (letter, unit) {
+                units.push(unit.try_into().ok()?);
+                characters = rest;
+                continue;
+            }
+            character = ESCAPES.iter().find(|it| it.0 == letter).map_or(letter, |it| it.1);
+        }
+        units.extend_from_slice(character.encode_utf16(&mut [0; 2]));
+    }
+    String::from_utf16(&units).ok()
 }
 
 /// `.kafka_cleanshutdown`: marks that the broker incarnation with this epoch flushed all records to

@@ -225,7 +225,7 @@ fn meta_properties_and_the_clean_shutdown_file_have_kafkas_format() {
         meta.to_file().replace("node.id", "broker.id").replace("version=1", "version=0");
     assert_eq!(MetaProperties::parse(&version_0).as_ref(), Ok(&meta));
     assert_eq!(MetaProperties::parse(&meta.to_file()), Ok(meta));
-    for line in ["version=0", "node.id=x", "cluster.id=", "directory.id=AAAAAAAAAAAAAAAAAAAAAQ"] {
+    for line in ["version=0", "node.id=x", "directory.id=AAAAAAAAAAAAAAAAAAAAAQ"] {
         assert!(MetaProperties::parse(&format!("{file}{line}")).is_err(), "{line}");
     }
 

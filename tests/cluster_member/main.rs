@@ -18,6 +18,7 @@ mod events;
 mod large_cluster;
 mod lifecycle;
 mod loader;
+mod meta_properties;
 #[path = "../support/metadata_log.rs"]
 mod metadata_log;
 #[path = "../support/seed.rs"]

@@ -92,6 +92,15 @@ fn values_can_be_copied_from_the_configs_of_kafka() {
 }
 
 #[test]
+fn the_option_for_the_cluster_id_takes_only_visible_ascii() {
+    for (id, is_valid) in [(r"a\b=", true), ("", false), (" ", false), ("a b", false), ("é", false)]
+    {
+        let line = "b --controllers a:1 --id 7 --data-dir d --cluster-id".split(' ');
+        assert_eq!(Args::try_parse_from(line.chain([id])).is_ok(), is_valid, "{id:?}");
+    }
+}
+
+#[test]
 fn a_follower_may_not_wait_longer_than_it_may_lag_or_than_the_socket_timeout() {
     for (wait_ms, lag_ms, limit) in [
         (30_000, 30_000, None),

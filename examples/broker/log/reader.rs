@@ -14,7 +14,7 @@ use bytes::Bytes;
 use kafka_coordination::log::{
     self, BatchSummary, Segment, SegmentError, SegmentFile, SegmentReader, TimestampAndOffset,
 };
-use kafka_coordination::producer::RecordBatchError;
+use kafka_coordination::producer::{RecordBatch, RecordBatchError};
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::fmt::Display;
 use std::fs::File;
@@ -151,6 +151,22 @@ impl Segments {
         corrupt_file_error(&path, format_args!("damaged at byte {position}: {reason}"))
     }
 
+    /// The error for `bytes` that start with an intact message of the format 0 or 1. Only the CRC
+    /// tells such a message from a batch whose magic byte is damaged.
+    fn old_format_error(&self, bytes: &[u8]) -> Option<io::Error> {
+        let Err(RecordBatchError::Magic { magic }) = RecordBatch::read_first(bytes) else {
+            return None;
+        };
+        let message = BatchSummary::read(bytes).ok()?;
+        message.check_checksum(bytes).ok()?;
+        let offset = message.last_offset;
+        let path = self.path(self.containing(offset)?.base_offset, SegmentFile::Log);
+        let reason = format_args!(
+            "offset {offset} has a message of the old format {magic}, which this broker cannot decode"
+        );
+        Some(corrupt_file_error(&path.unwrap_or_default(), reason))
+    }
+
     /// Names the file in an error of a lookup.
     pub(super) fn io_error(&self, error: SegmentError<io::Error>) -> io::Error {
         match error {
@@ -205,7 +221,8 @@ impl Segments {
                     Ok(ControlFlow::Continue(())) => position += u64::from(batch.size_bytes),
                     Ok(ControlFlow::Break(())) => return Ok(()),
                     Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                        return Err(self.damage(base, position, error));
+                        let damage = || self.damage(base, position, error);
+                        return Err(self.old_format_error(bytes).unwrap_or_else(damage));
                     }
                     Err(error) => return Err(error),
                 }
@@ -337,11 +354,22 @@ impl Log {
     }
 
     /// The error for a batch that cannot be used.
-    pub(crate) fn corruption_error_at(&self, offset: i64, reason: impl Display) -> io::Error {
+    pub(super) fn corruption_error_at(&self, offset: i64, reason: impl Display) -> io::Error {
         let segments = &self.local.segments;
         let base = segments.containing(offset).map_or(0, |it| it.base_offset);
         let path = segments.path(base, SegmentFile::Log).unwrap_or_default();
         corrupt_file_error(&path, format_args!("damaged at offset {offset}: {reason}"))
+    }
+
+    /// The error for the batch at `offset`, with which `bytes` start, if it cannot be replayed.
+    pub(crate) fn replay_error(
+        &self,
+        offset: i64,
+        bytes: &[u8],
+        reason: impl Display,
+    ) -> io::Error {
+        let old_format = self.local.segments.old_format_error(bytes);
+        old_format.unwrap_or_else(|| self.corruption_error_at(offset, reason))
     }
 
     /// Logs the error of a read, and returns the retriable code for the client.

@@ -64,7 +64,7 @@ impl Partition {
                 );
                 let at = rest.first_chunk().map_or(offset, |it| i64::from_be_bytes(*it));
                 (offset, rest) =
-                    replayed.map_err(|error| self.log().corruption_error_at(at, error))?;
+                    replayed.map_err(|error| self.log().replay_error(at, rest, error))?;
             }
             if bytes.is_empty() {
                 return Ok(());

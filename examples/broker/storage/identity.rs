@@ -47,7 +47,8 @@ pub(crate) fn check_mode(root: &Path, is_clustered: bool) -> io::Result<()> {
 /// The identity of a member's log directories, which it registers with the controller.
 #[derive(Debug)]
 pub(super) struct Identity {
-    pub(super) cluster_id: String,
+    /// `None` only until a directory is read. The empty id is an id too.
+    pub(super) cluster_id: Option<String>,
     /// For each directory its id, and the content of `meta.properties` if that lacks the id.
     pub(super) directories: Vec<(LogDirectoryId, Option<String>)>,
 }
@@ -61,7 +62,7 @@ impl Identity {
         cluster_id: Option<&str>,
     ) -> io::Result<Self> {
         let mut identity =
-            Self { cluster_id: cluster_id.unwrap_or_default().to_owned(), directories: Vec::new() };
+            Self { cluster_id: cluster_id.map(str::to_owned), directories: Vec::new() };
         for path in paths {
             let stored_id = match disk::read(&path.join(MetaProperties::FILE))? {
                 Some(bytes) => identity.check(path, &bytes, node_id)?,
@@ -79,7 +80,7 @@ impl Identity {
                 return Err(corrupt_file_error(path, reason));
             }
             let id = stored_id.unwrap_or_else(|| LogDirectoryId::random(&mut SystemRandom::new()));
-            let cluster_id = identity.cluster_id.clone();
+            let cluster_id = identity.cluster_id.clone().unwrap_or_default();
             let properties = MetaProperties { cluster_id, node_id, directory_id: Some(id) };
             identity.directories.push((id, stored_id.is_none().then(|| properties.to_file())));
         }
@@ -96,10 +97,8 @@ impl Identity {
         let content = String::from_utf8_lossy(bytes);
         let properties = MetaProperties::parse(content.trim_start_matches('\u{feff}'))
             .map_err(|error| corrupt_file_error(path, error))?;
-        if self.cluster_id.is_empty() {
-            self.cluster_id.clone_from(&properties.cluster_id);
-        }
-        properties.verify(&self.cluster_id, node_id).map_err(|error| {
+        let cluster_id = self.cluster_id.get_or_insert_with(|| properties.cluster_id.clone());
+        properties.verify(cluster_id, node_id).map_err(|error| {
             let remedy = "Pass that --id and --cluster-id, or choose another --data-dir";
             corrupt_file_error(path, format_args!("{error}. {remedy}"))
         })?;

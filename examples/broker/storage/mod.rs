@@ -125,7 +125,7 @@ impl Store {
 
     /// The id of a member's cluster.
     pub(crate) fn cluster_id(&self) -> Option<&str> {
-        self.identity.as_ref().map(|identity| identity.cluster_id.as_str())
+        self.identity.as_ref()?.cluster_id.as_deref()
     }
 
     /// The epoch of the previous broker on these directories, if it shut all of them down cleanly.

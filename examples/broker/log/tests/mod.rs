@@ -5,7 +5,7 @@ mod crash;
 mod disk;
 mod gaps;
 pub(crate) mod leader;
-mod reads;
+pub(crate) mod reads;
 mod replica;
 mod retention;
 mod retries;

@@ -99,7 +99,7 @@ fn where_the_system_cannot_tell_only_recent_appends_are_read_under_the_lock() {
 }
 
 /// A message of format 0 or 1 without a key or a value.
-fn old_message(magic: u8, offset: i64) -> Vec<u8> {
+pub(crate) fn old_message(magic: u8, offset: i64) -> Vec<u8> {
     let timestamp = if magic == 1 { &5_i64.to_be_bytes()[..] } else { &[] };
     let body = [&[magic, 0], timestamp, &[0xff; 8]].concat();
     let mut crc = flate2::Crc::new();
@@ -123,7 +123,10 @@ fn the_formats_0_and_1_are_recovered_and_served_but_not_decoded() {
     assert_eq!(fetched.unwrap().records, messages);
     let found = find_timestamp(&log, Some(kafka_coordination::Timestamp::from_millis(0)));
     assert_eq!(found, Err(ErrorCode::UnsupportedForMessageFormat));
-    assert!(compact(&log, NOW).unwrap_err().to_string().contains(path.to_str().unwrap()));
+    let error = compact(&log, NOW).unwrap_err().to_string();
+    assert!(error.contains(path.to_str().unwrap()), "{error}");
+    assert!(error.contains("the old format 0") && !error.contains("damaged"), "{error}");
+    assert!(!compact(&log, NOW).unwrap(), "the cleaner has stopped");
     assert_eq!(fs::read(path).unwrap(), messages);
 }
 

@@ -6,6 +6,7 @@ mod migration;
 use super::crash::Directory;
 use crate::args::Args;
 use crate::broker::Broker;
+use crate::log::tests::reads::old_message;
 use crate::self_test::client::{Client, TestTopic, batch};
 use crate::storage::Store;
 use crate::storage::disk::{self, injection};
@@ -280,6 +281,66 @@ async fn a_directory_from_zookeeper_gets_an_id_and_keeps_it() {
     assert_eq!(ids(member.store())[0], LogDirectoryId::from_u128(1001));
     let copy = root.copy_as_if_crashed("version-0-copy").unwrap();
     assert_eq!(ids(&Store::open_member(&paths(&copy), 7, None).unwrap()), ids(member.store()));
+}
+
+#[tokio::test]
+async fn the_empty_cluster_id_is_an_id_like_any_other() {
+    for (stored, given, expected) in [
+        (["", ""], None, Some("")),
+        (["", "d"], None, None),
+        (["d", ""], None, None),
+        (["", ""], Some("d"), None),
+        (["d", "d"], Some(""), None),
+    ] {
+        let root = Directory::new("empty-id").unwrap();
+        for (name, id) in ["a/meta.properties", "b/meta.properties"].into_iter().zip(stored) {
+            write(&root, name, &format!("version=1\ncluster.id={id}\nnode.id=7\n"));
+        }
+        match Store::open_member(&paths(&root), 7, given) {
+            Ok(store) => assert_eq!(store.cluster_id(), expected, "{stored:?}"),
+            Err(error) => {
+                assert!(expected.is_none() && error.to_string().contains("belongs to"), "{error}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_id_survives_the_rewrite_that_adds_the_directory_id() {
+    for (value, id) in [("", ""), (r"north\r", "north\r"), (r"a\\b ", r"a\b "), ("é", "é")] {
+        let root = Directory::new("escaped-id").unwrap();
+        write(&root, "a/meta.properties", &format!("version=1\ncluster.id={value}\nnode.id=7\n"));
+        let member = Member::start(&paths(&root)[..1], "", &[]).unwrap();
+        let copy = root.copy_as_if_crashed("escaped-id-copy").unwrap();
+        let store = Store::open_member(&paths(&copy)[..1], 7, None).unwrap();
+        assert_eq!([member.store().cluster_id(), store.cluster_id()], [Some(id); 2]);
+        assert_eq!(store.first_directory_id(), member.store().first_directory_id());
+    }
+}
+
+#[tokio::test]
+async fn a_load_tells_an_old_message_format_from_damage() {
+    const SEGMENT: &str = "a/orders-0/00000000000000000000.log";
+    let intact = with_orders("old-format").await;
+    let batch = fs::read(intact.path().join(SEGMENT)).unwrap();
+    for magic in [0, 1] {
+        let root = intact.copy_as_if_crashed("old-format-copy").unwrap();
+        let path = root.path().join(SEGMENT);
+        let mut bytes = [&*batch, &old_message(magic, 3)].concat();
+        fs::write(&path, &bytes).unwrap();
+        fs::remove_file(root.path().join("a").join(CLEAN)).unwrap();
+        let member = Member::start(&paths(&root), "", &[ORDERS]).unwrap();
+        let partition = Arc::clone(member.broker.topics().partition("orders", 0).unwrap());
+        let load = || partition.load(|_, _| Ok(())).unwrap_err().to_string();
+        let error = load();
+        let expected = format!("{SEGMENT}: offset 3 has a message of the old format {magic}");
+        assert!(error.contains(&expected) && !error.contains("damaged"), "{error}");
+        // No CRC covers the magic byte of format 2.
+        bytes[16] = magic;
+        fs::write(&path, &bytes).unwrap();
+        let error = load();
+        assert!(error.contains("damaged at offset 0") && !error.contains("old format"), "{error}");
+    }
 }
 
 #[tokio::test]
