@@ -25,6 +25,8 @@ mod disk;
 mod format;
 mod log;
 mod meta;
+#[path = "../../broker/config/properties.rs"]
+mod properties;
 mod quorum_state;
 mod recovery;
 mod recovery_point;

@@ -43,7 +43,7 @@ impl Disk {
         random: &mut impl Random,
     ) -> io::Result<MetaProperties> {
         let _lock = lock(root)?;
-        if MetaProperties::read(root)?.is_some() {
+        if MetaProperties::read(root, random)?.is_some() {
             let message = format!("{}: it is formatted already", root.display());
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
         }
@@ -60,9 +60,9 @@ impl Disk {
         random: &mut impl Random,
     ) -> io::Result<Recovered> {
         let lock = lock(root)?;
-        let meta = match MetaProperties::read(root)? {
-            Some(meta) => meta,
-            None => format::format(root, identity, initial_voters, now, random)?,
+        let (meta, is_id_new) = match MetaProperties::read(root, random)? {
+            Some(found) => found,
+            None => (format::format(root, identity, initial_voters, now, random)?, false),
         };
         check_identity(root, &meta, identity)?;
         let directory = root.join(METADATA_LOG_DIR);
@@ -101,6 +101,10 @@ impl Disk {
 
         // The last process may have ended between a rename and the fsync of its directory.
         disk::sync(root)?;
+        // The quorum must not learn a directory id that the next start would replace.
+        if is_id_new {
+            meta.write(root)?;
+        }
         let log = log.map_or_else(|| Log::create(root, 0), Ok)?;
         // This node does not update the file, and Kafka would trust it and make followers truncate
         // committed records. Kafka builds a missing one from the log.
@@ -125,7 +129,7 @@ fn check_identity(root: &Path, meta: &MetaProperties, identity: &Identity) -> io
     if identity.cluster_id.as_ref().is_some_and(|id| *id != meta.cluster_id) {
         return Err(disk::corrupt_file_error(
             root,
-            format!("it is of cluster {}", meta.cluster_id),
+            format!("it is of cluster {}", meta.cluster_id.escape_debug()),
         ));
     }
     Ok(())

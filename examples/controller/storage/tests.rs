@@ -53,9 +53,13 @@ impl TempDir {
     }
 
     fn open_with(&self, random: &mut impl Random) -> io::Result<Recovered> {
+        self.open_as(Some("cluster"), random)
+    }
+
+    fn open_as(&self, cluster_id: Option<&str>, random: &mut impl Random) -> io::Result<Recovered> {
         let identity = Identity {
             node_id: 1,
-            cluster_id: Some("cluster".to_owned()),
+            cluster_id: cluster_id.map(str::to_owned),
             advertised: Endpoint::new("CONTROLLER", "localhost", 9093),
         };
         let bootstrap = "localhost:9093".parse().unwrap();
@@ -65,6 +69,13 @@ impl TempDir {
             ..InitialVoters::default()
         };
         Disk::open(&self.0, &identity, &initial_voters, VoterSet::empty(), NOW, random)
+    }
+
+    /// Writes `meta.properties` as Kafka 3.3 to 3.6 do, with `value` as the escaped cluster id.
+    fn write_meta_without_directory_id(&self, value: &str) {
+        let content =
+            format!("#\n#Mon Jan 02 10:00:00 UTC 2023\nnode.id=1\nversion=1\ncluster.id={value}\n");
+        super::replace(&self.0.join("meta.properties"), content.as_bytes()).unwrap();
     }
 
     /// Asserts that a start finds corruption, and changes no file.
@@ -191,6 +202,52 @@ fn meta_properties_is_read_as_java_reads_it() {
     }
     fs::write(&path, format!("{properties}node.id=2\n")).unwrap();
     assert!(dir.open().is_err(), "the last value of a key wins");
+}
+
+#[test]
+fn a_missing_directory_id_is_generated_once_and_the_cluster_id_stays() {
+    let dir = TempDir::new("no-directory-id");
+    append(&mut dir.open().unwrap().disk, 1, 1);
+    let start = |cluster_id| dir.open_as(cluster_id, &mut SystemRandom::new());
+    for (value, id) in [
+        ("cluster", "cluster"),
+        ("", ""),
+        (r"north\r", "north\r"),
+        (r"\ a\\b ", r" a\b "),
+        (r"\u00E9\uD83D\uDE00", "\u{e9}\u{1f600}"),
+        // Kafka writes UTF-8, and reads it as Latin-1.
+        ("\u{e9}", "\u{c3}\u{a9}"),
+    ] {
+        dir.write_meta_without_directory_id(value);
+        let first = start(None).unwrap().meta;
+        assert_eq!(first.cluster_id, id);
+        let Recovered { meta, storage, .. } = start(Some(id)).unwrap();
+        assert_eq!((meta, storage.log.end_offset()), (first, 3));
+    }
+}
+
+#[test]
+fn a_refused_start_stores_no_directory_id() {
+    let dir = TempDir::new("refused-directory-id");
+    drop(dir.open().unwrap());
+    for value in ["another", "", "cluster\ndirectory.id=", "cluster\ndirectory.id=x"] {
+        dir.write_meta_without_directory_id(value);
+        dir.assert_refused();
+    }
+    dir.write_meta_without_directory_id("cluster");
+    fs::write(dir.file("quorum-state"), "torn").unwrap();
+    dir.assert_refused();
+}
+
+/// `--initial-controllers` takes such an id, though Kafka reserves it.
+#[test]
+fn a_low_directory_id_and_blanks_after_numbers_are_accepted() {
+    let dir = TempDir::new("low-directory-id");
+    drop(dir.open().unwrap());
+    let content =
+        "cluster.id=cluster\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAQ \nnode.id=1 \nversion=1\t\n";
+    fs::write(dir.0.join("meta.properties"), content).unwrap();
+    assert_eq!(dir.open().unwrap().meta.directory_id.as_u128(), 1);
 }
 
 #[test]

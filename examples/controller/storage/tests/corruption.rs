@@ -109,6 +109,7 @@ fn formatting_requires_a_quorum_and_a_valid_cluster_id() {
     };
     assert!(!try_format(Some("cluster"), InitialQuorum::Unspecified), "no bootstrap servers");
     assert!(!try_format(None, InitialQuorum::Standalone), "no cluster id");
+    assert!(!try_format(Some(""), InitialQuorum::Standalone), "the empty cluster id");
     assert!(
         !try_format(Some("a\nnode.id=2"), InitialQuorum::Standalone),
         "a newline in the cluster id"

@@ -25,6 +25,25 @@ fn the_identity_and_the_vote_that_a_start_has_found_after_a_kill_are_durable() {
 }
 
 #[test]
+fn a_generated_directory_id_is_durable_wherever_a_start_was_killed() {
+    for operations in 0.. {
+        let (_root, dir) = TempDir::on_faulty_disk("generated-id", 0);
+        drop(dir.open().unwrap());
+        dir.write_meta_without_directory_id("cluster");
+        injection::schedule(Fault::Kill, operations, 1);
+        let first = dir.open().map(|it| it.meta);
+        injection::clear();
+        let was_killed = first.is_err();
+        let found = first.unwrap_or_else(|_| dir.open().unwrap().meta);
+        injection::power_failure(Loss::DataAndNames);
+        assert_eq!(dir.open().unwrap().meta, found, "killed after {operations} operations");
+        if !was_killed {
+            break;
+        }
+    }
+}
+
+#[test]
 fn formatting_is_repeated_or_complete_whichever_names_are_lost() {
     for seed in 0..8 {
         for operations in 0.. {
