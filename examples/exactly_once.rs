@@ -5,7 +5,7 @@
 //!
 //! It has one lock and a thread for each connection, and keeps all records in memory. With a data
 //! directory, all that it has acknowledged survives `kill -9`, though not a power failure. Without
-//! `codecs` it rejects compressed batches. Add a `tracing` subscriber to your copy, for the broker's log.
+//! `codecs` it rejects compressed batches. Your copy needs `tracing-subscriber`, for the broker's warnings.
 //!
 //! It takes 10,000 connections, or 32 fewer than `ulimit -n` leaves. A further one replaces an idle one, or
 //! is closed. It writes its file under the lock, so a slow disk delays all clients. If you add a sync, writes do not
@@ -29,6 +29,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::thread::{self, Scope};
 use std::time::Duration;
+use tracing_subscriber::filter::LevelFilter;
 
 type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 
@@ -386,6 +387,9 @@ fn fit_connections(listener: &TcpListener, wanted: usize) -> usize {
 
 fn main() -> Result<()> {
     const USAGE: &str = "usage: exactly_once [--data-dir=DIR] PORT [ADVERTISED PORT]";
+    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr);
+    // By default, a line that cannot be written causes a panic.
+    subscriber.with_max_level(LevelFilter::WARN).log_internal_errors(false).init();
     let mut arguments = std::env::args().skip(1).peekable();
     let directory = arguments.next_if(|it| it.starts_with("--data-dir="));
     let directory = directory.as_ref().and_then(|it| it.strip_prefix("--data-dir=")).map(Path::new);

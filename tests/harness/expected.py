@@ -361,6 +361,7 @@ PROVOKED_BY_CLIENTS = {
     "limits-ids-diskless": [*FULL_OF_TRANSACTIONAL_IDS, *LATE_LEASE],
     "limits-timeout-diskless": LATE_LEASE,
     "limits-surroundings-diskless": LATE_LEASE,
+    "limits-surroundings-exactly-once": [r"a request cannot be served, and closes its connection .*api_key=999"],
     "host-exactly-once-restart-kafka-clients": LOST_CONNECTIONS,
     "test-broker-faults": LOST_CONNECTIONS,
     # The wrong password.

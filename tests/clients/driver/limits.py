@@ -63,8 +63,13 @@ def transaction_timeout(report: Report, example: Example, _: Launcher) -> None:
 
 def surroundings(report: Report, example: Example, launcher: Launcher) -> None:
     """The example starts after a crash, with few descriptors and with its output on a full disk."""
+    is_one_file = example.name == "exactly-once"
+    if is_one_file:
+        stored.send_unknown_api(example.address)
+        log = launcher.log("broker")
+        report.check("it prints a warning of the library", eventually(lambda: "cannot be served" in log.read_text()))
     example.crash()
-    if example.name == "exactly-once":
+    if is_one_file:
         with (example.data / "objects").open("ab") as objects:
             objects.write(b"torn")
     shell = ["sh", "-c", f'ulimit -n {DESCRIPTORS} && exec "$@" >/dev/full 2>&1', "sh"]
@@ -80,6 +85,9 @@ def surroundings(report: Report, example: Example, launcher: Launcher) -> None:
     if not report.check("it starts although it cannot write a line", eventually(serves)):
         return
     try:
+        if is_one_file:
+            stored.send_unknown_api(example.address)
+            report.check("it goes on after a warning that it cannot write", serves())
         crowd(report, example)
     except OSError as error:
         raise Failed(f"a connection is neither served nor closed, or an active one has ended: {error}") from error

@@ -183,6 +183,12 @@ def is_served(broker: socket.socket) -> bool:
         return False
 
 
+def send_unknown_api(address: str) -> None:
+    """Returns when the broker has closed the connection."""
+    if _exchange(address, _request(999, 0, b"")):
+        raise Failed("a request of an unknown API has got a response")
+
+
 def produce(address: str, topic: str, batch: bytes) -> tuple[int, int]:
     """Writes a batch to partition 0. Returns the error code and the base offset."""
     return unpack_from(">hq", _exchange(address, _produce_request(topic, batch, acks=-1)), 12 + len(_string(topic)))
