@@ -40,7 +40,7 @@ the loss of its disk it would vote as its former self, and committed records cou
 
 An error of a peer is printed once, and the lack of a leader every ten seconds. A node exits when its disk fails, and does
 not start if its files have more damage than a crash can cause. In that case empty its directory, remove it from the
-voters and let it rejoin.
+voters and let it rejoin. Keep a directory that has the file `diverged`: it has committed records that the leader lacks.
 
 Ctrl-C, SIGTERM or SIGHUP shuts the node down; a leader resigns first. SIGUSR1 prints the node's state as `state {json}`.
 

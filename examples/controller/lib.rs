@@ -83,6 +83,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
+use tracing::Level;
 use watchdog::Watchdog;
 
 /// The capacity of the replica's input queue.
@@ -101,6 +102,9 @@ pub fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+    let log = tracing_subscriber::fmt().with_ansi(false).with_writer(io::stderr);
+    // By default, a line that cannot be written causes a panic.
+    log.with_max_level(Level::WARN).log_internal_errors(false).init();
     match run(args) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,

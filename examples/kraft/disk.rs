@@ -27,6 +27,7 @@ pub(crate) struct Content {
     random: SeededRandom,
     identity: Option<Identity>,
     election: Option<ElectionState>,
+    is_diverged: bool,
     synced_end_offset: i64,
     /// The synced end offset after a power failure.
     durable_synced_end_offset: i64,
@@ -69,6 +70,7 @@ impl MemoryDisk {
             random: SeededRandom::new(seed),
             identity: None,
             election: None,
+            is_diverged: false,
             synced_end_offset: 0,
             durable_synced_end_offset: 0,
             batches: Vec::new(),
@@ -129,6 +131,14 @@ impl Disk for MemoryDisk {
     fn store_election(&mut self, persist: &Persist) -> io::Result<()> {
         self.step("store the election state")?.election = Some(persist.election.clone());
         Ok(())
+    }
+
+    fn is_diverged(&self) -> io::Result<bool> {
+        Ok(self.0.borrow().is_diverged)
+    }
+
+    fn mark_diverged(&mut self) {
+        self.0.borrow_mut().is_diverged = true;
     }
 
     fn synced_end_offset(&self) -> io::Result<i64> {

@@ -6,6 +6,7 @@
 //! | `identity` | the node, and the cluster id |
 //! | `quorum-state` | the election state |
 //! | `synced-end-offset` | that offset, and its complement as a check |
+//! | `diverged` | nothing: it marks a node that has stopped with `Fatal::Diverged` |
 //! | `OFFSET.log` | a segment: the batches from this offset on |
 //! | `OFFSET-EPOCH.checkpoint` | a snapshot |
 
@@ -19,9 +20,11 @@ use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 const IDENTITY: &str = "identity";
 const ELECTION: &str = "quorum-state";
+const DIVERGED: &str = "diverged";
 const SYNCED_END_OFFSET: &str = "synced-end-offset";
 /// The next batch starts a new segment once the last one has this size.
 const SEGMENT_BYTES: u64 = 8 << 20;
@@ -151,6 +154,22 @@ impl Disk for FileDisk {
 
     fn store_election(&mut self, persist: &Persist) -> io::Result<()> {
         self.replace_file(ELECTION, persist.election.to_file(persist.version).as_bytes())
+    }
+
+    fn is_diverged(&self) -> io::Result<bool> {
+        self.path.join(DIVERGED).try_exists()
+    }
+
+    fn mark_diverged(&mut self) {
+        // An empty file needs no block of a full disk.
+        while let Err(error) = self.replace_file(DIVERGED, &[]) {
+            tracing::error!(
+                %error,
+                "the file `{DIVERGED}` cannot be stored: repair the disk, and do not restart this \
+                 node, which would delete committed records"
+            );
+            std::thread::sleep(Duration::from_secs(1));
+        }
     }
 
     fn synced_end_offset(&self) -> io::Result<i64> {

@@ -13,8 +13,8 @@ use kafka_coordination::kraft::voters::{
     DirectoryId, KRaftVersion, ListenerName, VoterNode, VoterSet,
 };
 use kafka_coordination::kraft::{
-    Correlation, Discard, ElectionState, Persist, QuorumConfig, Recovery, Replica, ReplicaConfig,
-    ReplicaEffect, Reply, Storage,
+    Correlation, Discard, ElectionState, Fatal, Persist, QuorumConfig, Recovery, Replica,
+    ReplicaConfig, ReplicaEffect, Reply, Storage,
 };
 use kafka_coordination::{Clock, Monotonic, Random, RequestId, Timestamp};
 use std::collections::BTreeMap;
@@ -25,6 +25,10 @@ pub(crate) type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::r
 pub(crate) const LISTENER: &str = "CONTROLLER";
 /// A download is kept in memory.
 const MAX_DOWNLOAD_BYTES: usize = 1 << 30;
+const DIVERGED: &str = "the node does not start while its directory has the file `diverged`. Its log \
+    has committed records that the leader lacks, so keep this disk. If the leader is right, move the \
+    directory aside, and join with a new one. If this log is right, stop the nodes that have the other \
+    log, and only then delete that file. This program cannot rebuild a quorum from one disk";
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
@@ -52,6 +56,11 @@ pub(crate) trait Disk {
     fn election(&self) -> io::Result<Option<ElectionState>>;
     /// Replaces the election state atomically. `ElectionState::to_file` gives its bytes.
     fn store_election(&mut self, persist: &Persist) -> io::Result<()>;
+
+    /// Whether the disk has the marker of `Fatal::Diverged`. Only an operator deletes it.
+    fn is_diverged(&self) -> io::Result<bool>;
+    /// Tries until the marker is stored: a supervisor would restart a node that exits without it.
+    fn mark_diverged(&mut self);
 
     /// The node may have acknowledged all records below this offset.
     fn synced_end_offset(&self) -> io::Result<i64>;
@@ -131,6 +140,7 @@ pub(crate) fn format(
     address: Address,
     random: &mut impl Random,
 ) -> Result<DynamicVoter> {
+    check_not_diverged(disk)?;
     if disk.identity()?.is_some() || disk.election()?.is_some() {
         return Err("the disk is formatted already".into());
     }
@@ -142,6 +152,7 @@ pub(crate) fn format(
 
 /// Stores the bootstrap checkpoint. Each first voter gets the same one, and no later node gets any.
 pub(crate) fn bootstrap(disk: &mut impl Disk, voters: VoterSet, now: Timestamp) -> Result<()> {
+    check_not_diverged(disk)?;
     let node = disk.identity()?.ok_or("the disk is not formatted")?.node;
     if !voters.is_voter(&voter_node(&node).key) {
         return Err(format!("this node, {node}, is not among the first voters").into());
@@ -171,6 +182,7 @@ impl<D: Disk, R: Random> Host<D, R> {
         mut random: R,
         clock: &impl Clock,
     ) -> Result<Self> {
+        check_not_diverged(&disk)?;
         let Identity { cluster_id, node } = disk.identity()?.ok_or("the disk is not formatted")?;
         let VoterNode { endpoints, supported_versions, .. } = voter_node(&node);
         let quorum = QuorumConfig {
@@ -238,11 +250,19 @@ impl<D: Disk, R: Random> Host<D, R> {
 
     /// Afterwards, send the outputs, and set a timer to the replica's `next_deadline`.
     pub(crate) fn execute_effects(&mut self, clock: &impl Clock) -> Result<()> {
-        while let Some(effect) = self.replica.poll_effect() {
+        // After a fatal error, an effect that fails must not keep the node from storing its marker.
+        while self.replica.fatal().is_none()
+            && let Some(effect) = self.replica.poll_effect()
+        {
             self.execute(effect, clock)?;
         }
-        if let Some(fatal) = self.replica.fatal() {
-            return Err((*fatal).into());
+        match self.replica.fatal() {
+            Some(fatal @ Fatal::Diverged { .. }) => {
+                self.disk.mark_diverged();
+                return Err(format!("{fatal}: {DIVERGED}").into());
+            }
+            Some(fatal) => return Err((*fatal).into()),
+            None => {}
         }
         self.delete_old_records_if_due(clock.monotonic())?;
         self.make_snapshot_if_due(clock)
@@ -382,6 +402,11 @@ impl<D: Disk, R: Random> Host<D, R> {
         }
         Ok(())
     }
+}
+
+/// A replica starts without its high watermark, so it would delete the records that the leader lacks.
+fn check_not_diverged(disk: &impl Disk) -> Result<()> {
+    if disk.is_diverged()? { Err(DIVERGED.into()) } else { Ok(()) }
 }
 
 /// Reads all that is stored. It changes nothing, so a damaged disk stays as it is.

@@ -37,11 +37,13 @@ use crate::damage::{EMPTIED_VOTER, damage};
 use crate::events::without_host_mistakes;
 use crate::seed::storage_seeds;
 use bytes::Bytes;
-use example::host::{self, Disk, Outcome, Result, Settings};
+use example::host::{self, Disk, Outcome, Output, Result, Settings};
 use example::simulation::{Input, Quorum, SETTINGS};
+use kafka_coordination::kraft::Fatal;
 use kafka_coordination::kraft::log::{OffsetAndEpoch, SnapshotHeader};
+use kafka_coordination::kraft::message::Response;
 use kafka_coordination::kraft::voters::{KRaftVersion, VoterSet};
-use kafka_coordination::{RequestId, Timestamp};
+use kafka_coordination::{Clock, ErrorCode, RequestId, SeededRandom, Timestamp};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -341,6 +343,45 @@ fn a_node_starts_after_a_failed_sync_before_a_truncation_and_a_power_failure() -
     }
     assert!(quorum.nodes[&first].host.is_some());
     Ok(())
+}
+
+#[test]
+fn an_observer_of_a_quorum_that_is_formatted_again_stays_stopped() -> Result<()> {
+    let mut quorum = Quorum::new(2, &[1], SETTINGS, 0)?;
+    quorum.advance(5_000)?;
+    quorum.request(1, |id| Input::Command(id, "create a".into()));
+    quorum.advance(5_000)?;
+    let committed = quorum.nodes[&2].disk.0.borrow().batches.clone();
+    quorum.replace_disk(1)?;
+    let voter = quorum.node(1)?;
+    let voters = VoterSet::new([voter.voter.clone()]);
+    host::bootstrap(&mut voter.disk, voters, Timestamp::from_millis(0))?;
+    quorum.start(1)?;
+    let stop = quorum.advance(10_000).unwrap_err().to_string();
+    quorum.crash(2)?;
+    let restart = quorum.start(2).and_then(|()| quorum.advance(10_000));
+    assert!(quorum.nodes[&2].disk.0.borrow().batches == committed, "committed records are gone");
+    assert!(stop.contains("the leader's log diverges"), "{stop}");
+    for message in [stop, restart.unwrap_err().to_string()] {
+        assert!(message.contains("`diverged`") && message.contains("keep this disk"), "{message}");
+    }
+    Ok(())
+}
+
+#[test]
+fn another_fatal_error_leaves_no_marker() -> Result<()> {
+    let mut quorum = Quorum::new(2, &[1], SETTINGS, 0)?;
+    quorum.crash(2)?;
+    let (disk, clock) = (quorum.nodes[&2].disk.clone(), &quorum.clock);
+    let nodes = ["a:1".parse()?];
+    let start = || host::Host::start(SETTINGS, &nodes, disk.clone(), SeededRandom::new(0), clock);
+    let mut host = start()?;
+    let Some(Output::Send(correlation, ..)) = host.outputs.pop() else { panic!("no fetch") };
+    let denial = Response::Failed(ErrorCode::ClusterAuthorizationFailed);
+    host.replica.handle_response(correlation, denial, &mut host.random, clock.monotonic());
+    let error = host.execute_effects(clock).unwrap_err();
+    assert_eq!(error.downcast_ref(), Some(&Fatal::Unauthorised));
+    start().map(drop)
 }
 
 /// The leader could make a snapshot each second, and a download takes about eight.

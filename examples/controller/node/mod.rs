@@ -31,7 +31,7 @@ use bytes::Bytes;
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::message::{Answer, Response};
 use kafka_coordination::kraft::voters::ListenerName;
-use kafka_coordination::kraft::{Correlation, Replica, ReplicaRole};
+use kafka_coordination::kraft::{Correlation, Fatal, Replica, ReplicaRole};
 use kafka_coordination::{Clock, SystemClock};
 use replies::PendingRequest;
 use std::collections::HashMap;
@@ -158,11 +158,19 @@ impl Node {
 
     /// Executes the replica's effects until there are none.
     fn execute_effects(&mut self) -> Result<(), Failure> {
-        while let Some(effect) = self.replica.poll_effect() {
+        // After a fatal error, an effect that fails must not keep the node from storing its marker.
+        while self.replica.fatal().is_none()
+            && let Some(effect) = self.replica.poll_effect()
+        {
             self.execute_effect(effect)?;
         }
-        if let Some(fatal) = self.replica.fatal() {
-            return Err(fatal.to_string().into());
+        match self.replica.fatal() {
+            Some(fatal @ Fatal::Diverged { .. }) => {
+                let refusal = self.disk.mark_diverged();
+                return Err(format!("{fatal}. {refusal}").into());
+            }
+            Some(fatal) => return Err(fatal.to_string().into()),
+            None => {}
         }
         self.appends.complete_appends(&self.replica);
         self.maybe_snapshot()

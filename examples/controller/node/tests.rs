@@ -1,4 +1,4 @@
-//! A node that is the only voter, with its files and without its sockets.
+//! A single node, with its files and without its sockets.
 
 use super::{Input, Node, Request};
 use crate::api::{self, Decoded};
@@ -8,7 +8,9 @@ use crate::watchdog::Watchdog;
 use bytes::BytesMut;
 use kafka_coordination::kraft::format::InitialQuorum;
 use kafka_coordination::kraft::log::{decode_log_batches, encode_data_batch};
-use kafka_coordination::{Clock, Timestamp};
+use kafka_coordination::kraft::message::Response;
+use kafka_coordination::kraft::{Fatal, ReplicaEffect};
+use kafka_coordination::{Clock, ErrorCode, Timestamp};
 use kafka_protocol::messages::{ApiKey, RequestHeader};
 use kafka_protocol::protocol::Encodable;
 use tokio::sync::{mpsc, oneshot};
@@ -62,4 +64,32 @@ async fn the_appends_of_250_waiting_clients_share_their_flushes() {
     // A batch is closed after 25 ms, so a slow machine has more than one.
     let batches = decode_log_batches(&log).count();
     assert!(batches <= CLIENTS / 5, "{batches}");
+}
+
+#[tokio::test]
+async fn a_node_starts_again_after_a_fatal_error_other_than_a_divergence() {
+    let directory = std::env::temp_dir().join(format!("controller-fatal-{}", std::process::id()));
+    let args = Args {
+        id: Some(2),
+        data_dir: Some(directory.clone()),
+        cluster_id: Some("cluster".into()),
+        bootstrap: "127.0.0.1:1".parse().unwrap(),
+        ..Args::default()
+    };
+    let address = ([127, 0, 0, 1], 2).into();
+    let start = || Node::start(&args, address, mpsc::channel(1).0, Watchdog::spawn()).unwrap();
+    let mut node = start();
+    node.replica.handle_timeout(&mut node.random, node.clock.monotonic());
+    let correlation = loop {
+        match node.replica.poll_effect().unwrap() {
+            ReplicaEffect::Send { correlation, .. } => break correlation,
+            effect => node.execute_effect(effect).unwrap(),
+        }
+    };
+    let denial = Response::Failed(ErrorCode::ClusterAuthorizationFailed);
+    node.handle_input(Input::Response(correlation, denial));
+    assert_eq!(node.execute_effects().unwrap_err().to_string(), Fatal::Unauthorised.to_string());
+    drop(node);
+    drop(start());
+    std::fs::remove_dir_all(directory).unwrap();
 }

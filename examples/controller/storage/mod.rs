@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! .lock                                          held by the node that runs
+//! diverged                                       only after `Fatal::Diverged`; not one of Kafka's
 //! meta.properties                                the cluster, node and directory ids
 //! metadata-recovery-point                        how much of the log is synced; not one of Kafka's
 //! __cluster_metadata-0/
@@ -22,6 +23,7 @@
 #[allow(dead_code, reason = "the broker uses more of this module")]
 #[path = "../../broker/storage/disk/mod.rs"]
 mod disk;
+mod diverged;
 mod format;
 mod log;
 mod meta;
@@ -53,6 +55,7 @@ const METADATA_LOG_DIR: &str = "__cluster_metadata-0";
 pub(crate) struct Disk {
     pub(crate) log: Log,
     pub(crate) snapshots: Snapshots,
+    root: PathBuf,
     directory: PathBuf,
     _lock: DirectoryLock,
 }
@@ -61,6 +64,12 @@ impl Disk {
     /// Makes a replica's election state durable.
     pub(crate) fn persist(&self, persist: &Persist) -> io::Result<()> {
         quorum_state::write(&self.directory, persist)
+    }
+
+    /// Keeps the node from starting again, until an operator acts. Returns the error of such a start.
+    pub(crate) fn mark_diverged(&self) -> io::Error {
+        diverged::store(&self.root);
+        diverged::refusal(&self.root)
     }
 
     /// Empties the log and starts it at the end offset of a fetched snapshot that is ahead of it.

@@ -10,7 +10,7 @@ use super::format::{self, Identity, InitialVoters};
 use super::log::Log;
 use super::meta::MetaProperties;
 use super::snapshots::Snapshots;
-use super::{Disk, METADATA_LOG_DIR, disk, lock, quorum_state};
+use super::{Disk, METADATA_LOG_DIR, disk, diverged, lock, quorum_state};
 use kafka_coordination::kraft::voters::VoterSet;
 use kafka_coordination::kraft::{Discard, ElectionState, Recovery, Storage};
 use kafka_coordination::{Random, Timestamp};
@@ -43,6 +43,7 @@ impl Disk {
         random: &mut impl Random,
     ) -> io::Result<MetaProperties> {
         let _lock = lock(root)?;
+        diverged::check(root)?;
         if MetaProperties::read(root, random)?.is_some() {
             let message = format!("{}: it is formatted already", root.display());
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
@@ -60,6 +61,7 @@ impl Disk {
         random: &mut impl Random,
     ) -> io::Result<Recovered> {
         let lock = lock(root)?;
+        diverged::check(root)?;
         let (meta, is_id_new) = match MetaProperties::read(root, random)? {
             Some(found) => found,
             None => (format::format(root, identity, initial_voters, now, random)?, false),
@@ -112,7 +114,7 @@ impl Disk {
         disk::sync(&directory)?;
         snapshots.delete_partial_files()?;
         let truncated_bytes = log.repair()?;
-        let mut disk = Self { log, snapshots, directory, _lock: lock };
+        let mut disk = Self { log, snapshots, root: root.to_owned(), directory, _lock: lock };
         match discard {
             Discard::Nothing => {}
             Discard::Before(snapshot) => disk.delete_before(snapshot)?,

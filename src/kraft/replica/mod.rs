@@ -73,7 +73,15 @@ use wrong_values::ReportCheck;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Fatal {
-    /// The leader's log diverges from the local log below the high watermark.
+    /// The leader's log diverges from the local log below the high watermark. So the local log has
+    /// committed records that the leader lacks, and it may be their only copy.
+    ///
+    /// **A restart would delete those records**, and go on with a wrong state, since a replica starts
+    /// without its high watermark. So store a marker durably before you exit, and refuse to start
+    /// while it is there. An operator has to decide which log is right.
+    ///
+    /// One cause is a quorum that was formatted again with its former cluster id. A replica does not
+    /// always notice that, so give each newly formatted quorum a new cluster id.
     #[error(
         "the leader's log diverges from this one at {offset}, below the high watermark {high_watermark}"
     )]

@@ -12,8 +12,9 @@ use kafka_coordination::kraft::message::LogBatch;
 use kafka_coordination::kraft::voters::VoterSet;
 use kafka_coordination::{Clock, ManualClock, RequestId, SeededRandom, Timestamp};
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, thread};
 
 const NOW: Timestamp = Timestamp::from_millis(0);
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
@@ -200,5 +201,41 @@ fn a_directory_is_used_by_one_node_and_formatted_once() -> Result<()> {
         let refusal = bootstrap(&mut disk, VoterSet::new(voters), NOW).unwrap_err().to_string();
         assert!(refusal.contains(why), "{refusal}");
     }
+    Ok(())
+}
+
+#[test]
+fn a_marked_directory_stays_as_it_is_until_its_marker_is_deleted() -> Result<()> {
+    let directory = Directory::with_topics("marked")?;
+    let mut disk = FileDisk::open(&directory.0)?;
+    disk.mark_diverged();
+    let marked = directory.files();
+    let voters = VoterSet::new([voter_node(&disk.identity()?.unwrap().node)]);
+    let formatted = format(&mut disk, ("c", 1), "a:1".parse()?, &mut SeededRandom::new(0));
+    let bootstrapped = bootstrap(&mut disk, voters, NOW);
+    drop(disk);
+    for result in [formatted.map(drop), bootstrapped, directory.run([]).map(drop)] {
+        let refusal = result.unwrap_err().to_string();
+        assert!(refusal.contains("the file `diverged`"), "{refusal}");
+    }
+    assert!(directory.files() == marked);
+    fs::remove_file(directory.0.join("diverged"))?;
+    assert_eq!(directory.run([])?, TOPIC_COUNT);
+    Ok(())
+}
+
+#[test]
+fn a_node_waits_until_it_can_store_its_marker() -> Result<()> {
+    let directory = Directory::new("unwritable");
+    // Each file is written under this name first.
+    let obstacle = directory.0.join("temporary");
+    fs::create_dir(&obstacle)?;
+    let mut disk = FileDisk::open(&directory.0)?;
+    let marking = thread::spawn(move || disk.mark_diverged());
+    thread::sleep(Duration::from_millis(200));
+    assert!(!marking.is_finished());
+    fs::remove_dir(obstacle)?;
+    marking.join().unwrap();
+    assert!(FileDisk::open(&directory.0)?.is_diverged()?);
     Ok(())
 }

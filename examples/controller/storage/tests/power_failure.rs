@@ -5,6 +5,7 @@ use crate::storage::disk::injection::{self, Fault, Loss};
 use kafka_coordination::kraft::voters::KRaftVersion;
 use kafka_coordination::kraft::{ElectionState, Persist};
 use std::fs;
+use std::path::Path;
 
 #[test]
 fn the_identity_and_the_vote_that_a_start_has_found_after_a_kill_are_durable() {
@@ -114,4 +115,30 @@ fn a_lost_sector_ends_the_log_only_above_the_recovery_point() {
     fill_sector(unflushed, 0);
     fs::remove_file(dir.0.join("metadata-recovery-point")).unwrap();
     dir.assert_refused();
+}
+
+#[test]
+fn the_marker_of_a_divergence_is_durable_also_on_a_disk_that_is_full_or_fails() {
+    let faults: [fn(&Path); 4] = [
+        |_| {},
+        injection::exhaust_disk,
+        |_| injection::fail_after(0, 1),
+        // The second fsync is that of the directory.
+        |_| injection::schedule(Fault::FsyncIo, 1, 1),
+    ];
+    for inject in faults {
+        let (_root, dir) = TempDir::on_faulty_disk("diverged", 0);
+        let mut disk = dir.open().unwrap().disk;
+        append(&mut disk, 1, 1);
+        inject(&dir.0);
+        let refusal = disk.mark_diverged().to_string();
+        assert!(!injection::has_pending_failures());
+        drop(disk);
+        injection::clear();
+        injection::power_failure(Loss::DataAndNames);
+        dir.assert_refused();
+        assert_eq!(dir.open().unwrap_err().to_string(), refusal);
+        fs::remove_file(dir.0.join("diverged")).unwrap();
+        assert_eq!(dir.open().unwrap().storage.log.end_offset(), 3);
+    }
 }

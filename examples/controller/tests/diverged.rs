@@ -1,0 +1,113 @@
+//! The program as an observer, while its only voter is formatted again with the same cluster id.
+
+#![cfg(unix)]
+#![cfg(test)]
+#![allow(clippy::std_instead_of_core, reason = "a program, which has the standard library")]
+
+use std::fs::{self, File};
+use std::io;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_kafka-coordination-controller");
+
+/// A process, which is killed on drop.
+struct Running(Child);
+
+impl Running {
+    fn exit_code(mut self) -> Option<i32> {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        loop {
+            if let Some(status) = self.0.try_wait().unwrap() {
+                return status.code();
+            }
+            assert!(Instant::now() < deadline, "the node still runs");
+            sleep(Duration::from_millis(20));
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+struct Node {
+    id: &'static str,
+    directory: PathBuf,
+    address: String,
+}
+
+impl Node {
+    fn new(id: &'static str, parent: &Path) -> Self {
+        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        Self { id, directory: parent.join(id), address }
+    }
+
+    fn start(&self, options: &[&str], stderr: impl Into<Stdio>) -> Running {
+        let mut command = Command::new(PROGRAM);
+        command.args(["--id", self.id, "--listen", &self.address, "--cluster-id", "c"]);
+        command.arg("--data-dir").arg(&self.directory).args(options);
+        Running(command.stdout(Stdio::null()).stderr(stderr).spawn().unwrap())
+    }
+
+    /// Returns the standard error of a run that fails.
+    fn failure(&self, options: &[&str]) -> String {
+        let path = self.directory.with_extension("stderr");
+        assert_eq!(self.start(options, File::create(&path).unwrap()).exit_code(), Some(1));
+        fs::read_to_string(path).unwrap()
+    }
+
+    fn log(&self) -> Vec<u8> {
+        fs::read(self.directory.join("__cluster_metadata-0/00000000000000000000.log")).unwrap()
+    }
+}
+
+#[test]
+fn a_node_that_has_diverged_says_so_and_keeps_its_records() {
+    let name = format!("controller-diverged-{}", std::process::id());
+    let parent = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    fs::create_dir_all(&parent).unwrap();
+    let [voter, logging, silent] = ["1", "2", "3"].map(|id| Node::new(id, &parent));
+    let (standalone, joining) = (["--standalone"], ["--bootstrap-servers", &voter.address]);
+    let first_voter = voter.start(&standalone, Stdio::inherit());
+    let stderr = parent.join("stderr");
+    // No line can be written to a pipe without a reader.
+    let (_, broken_pipe) = io::pipe().unwrap();
+    let observers = [
+        logging.start(&joining, File::create(&stderr).unwrap()),
+        silent.start(&joining, broken_pipe),
+    ];
+    // This ends when each node has applied all records.
+    let nodes = [&voter, &logging, &silent].map(|node| node.address.as_str()).join(",");
+    let load = Command::new(PROGRAM).args(["--load", &nodes, "--records", "20"]).output().unwrap();
+    assert!(load.status.success(), "{load:?}");
+    let committed = logging.log();
+
+    drop(first_voter);
+    fs::remove_dir_all(&voter.directory).unwrap();
+    let second_voter = voter.start(&standalone, Stdio::inherit());
+    assert_eq!(observers.map(Running::exit_code), [Some(1); 2]);
+    let stderr = fs::read_to_string(stderr).unwrap();
+    assert!(stderr.contains("the replica stops"), "the library's event is missing: {stderr}");
+
+    let refusal = |node: &Node| format!("{}: ", node.directory.join("diverged").display());
+    assert!(stderr.contains(&refusal(&logging)), "{stderr}");
+    for node in [&logging, &silent] {
+        for options in [&joining[..], &["--format", "--standalone"]] {
+            let failure = node.failure(options);
+            assert!(
+                failure.contains(&refusal(node)) && failure.contains("keep this disk"),
+                "{failure}"
+            );
+        }
+    }
+    assert_eq!(logging.log(), committed);
+    drop(second_voter);
+    fs::remove_dir_all(parent).unwrap();
+}
