@@ -1,6 +1,6 @@
 //! A client of a controller: requests and responses of `kafka-protocol` over TCP.
 
-use crate::frame;
+use crate::{frame, lookup};
 use bytes::BytesMut;
 use kafka_coordination::kraft::format::Address;
 use kafka_protocol::messages::{RequestHeader, ResponseHeader};
@@ -28,8 +28,9 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) async fn connect(to: &Address) -> Result<Self, Failure> {
-        let connecting = TcpStream::connect((to.host.as_str(), to.port));
-        let stream = timeout(TIMEOUT, connecting).await??;
+        // The lookup alone can take longer than the timeout.
+        let addresses = lookup::resolve(&to.host, to.port).await?;
+        let stream = timeout(TIMEOUT, TcpStream::connect(&*addresses)).await??;
         stream.set_nodelay(true)?;
         Ok(Self { stream, correlation_id: 0 })
     }

@@ -59,6 +59,8 @@ mod client;
 mod frame;
 // The load generator of `--load`.
 mod load;
+#[path = "../broker/net/lookup.rs"]
+mod lookup;
 mod machine;
 mod node;
 mod peers;

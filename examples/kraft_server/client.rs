@@ -5,6 +5,7 @@
 
 use super::connection::{Connection, MAX_REQUEST_BYTES};
 use super::host::{Outcome, Result};
+use super::lookup::look_up;
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::format::Address;
@@ -106,6 +107,12 @@ enum Attempt<T> {
     Retry(String),
 }
 
+fn connect(node: &Address) -> Result<Connection> {
+    // The lookup alone can take longer than the timeout.
+    let addresses = look_up(node)?;
+    Connection::open(&addresses, Instant::now() + CONNECT_TIMEOUT)
+}
+
 /// Tries the nodes in turn, until one of them takes the request.
 fn at_leader<T>(
     nodes: &[Address],
@@ -115,7 +122,7 @@ fn at_leader<T>(
     loop {
         let mut reasons = Vec::new();
         for node in nodes {
-            let reason = match Connection::open(node, Instant::now() + CONNECT_TIMEOUT) {
+            let reason = match connect(node) {
                 Ok(mut connection) => match attempt(&mut connection)? {
                     Attempt::Done(result) => return Ok(result),
                     Attempt::Retry(reason) => reason,

@@ -4,13 +4,12 @@
 use super::host::{LISTENER, Result};
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
-use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::message::{Request, Response};
 use kafka_coordination::kraft::voters::ListenerName;
 use kafka_coordination::wire::WireError;
 use kafka_coordination::wire::kraft::{PeerVersions, RequestSender, decode_answer, encode_request};
 use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 /// A command must fit into a batch, or each node rejects it. So keep this well below
@@ -73,11 +72,11 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects, and asks for the node's versions.
-    pub(crate) fn open(to: &Address, deadline: Instant) -> Result<Self> {
+    /// Connects to the first of a node's addresses that works, and asks for its versions.
+    pub(crate) fn open(addresses: &[SocketAddr], deadline: Instant) -> Result<Self> {
         let mut socket = Err(io::ErrorKind::AddrNotAvailable.into());
-        for address in (&*to.host, to.port).to_socket_addrs()? {
-            socket = socket.or_else(|_| TcpStream::connect_timeout(&address, time_left(deadline)?));
+        for address in addresses {
+            socket = socket.or_else(|_| TcpStream::connect_timeout(address, time_left(deadline)?));
         }
         let mut connection = Self { socket: socket?, versions: PeerVersions::default() };
         connection.socket.set_nodelay(true)?;

@@ -18,6 +18,7 @@ mod connection;
 mod describe;
 mod files;
 mod host;
+mod lookup;
 mod server;
 mod state_machine;
 

@@ -5,6 +5,7 @@ use super::client::{COMMAND_PREFIX, encode_outcome};
 use super::connection::{Connection, MAX_REQUEST_BYTES, Until};
 use super::describe;
 use super::host::{Disk, Host, LISTENER, Outcome, Output, Result};
+use super::lookup::{Resolver, look_up};
 use bytes::Bytes;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::message::{Node, Request, Response};
@@ -50,6 +51,7 @@ pub(crate) struct Server<D> {
     /// Those that await an [`Output::Outcome`].
     commands: HashMap<RequestId, Sender<Bytes>>,
     idle_connections: HashMap<Address, Connection>,
+    resolver: Arc<Resolver>,
     /// When to warn, unless this node leads or fetches from a leader by then.
     leader_deadline: Instant,
 }
@@ -66,7 +68,7 @@ pub(crate) fn run<D: Disk>(
     let listener = TcpListener::bind((node.host(), node.port()));
     let listener = listener.map_err(|error| format!("{node} cannot listen: {error}"))?;
     let (events, inbox) = mpsc::sync_channel(MAX_CONNECTIONS);
-    let mut server = Server::new(host, clock, events.clone());
+    let mut server = Server::new(host, clock, events.clone(), Resolver::new(Box::new(look_up)));
     // This can take all descriptors for a moment, so it must not run beside the host.
     let limits = fit_connections(&listener);
     thread::spawn(move || accept(&listener, limits, events));
@@ -91,6 +93,7 @@ impl<D: Disk> Server<D> {
         host: Host<D, SeededRandom>,
         clock: SystemClock,
         events: SyncSender<Event>,
+        resolver: Resolver,
     ) -> Self {
         Self {
             host,
@@ -100,6 +103,7 @@ impl<D: Disk> Server<D> {
             requests: HashMap::new(),
             commands: HashMap::new(),
             idle_connections: HashMap::new(),
+            resolver: Arc::new(resolver),
             leader_deadline: Instant::now() + WARNING_INTERVAL,
         }
     }
@@ -209,14 +213,22 @@ impl<D: Disk> Server<D> {
 
     fn send(&mut self, correlation: Correlation, to: Node, request: Request) -> io::Result<()> {
         let config = self.host.replica.config();
-        // The replica gives the request up at this time, and no effect says so.
-        let deadline = Instant::now() + Duration::from_millis(config.request_timeout_ms.into());
+        // The replica gives the request up after this time, and no effect says so.
+        let timeout = Duration::from_millis(config.request_timeout_ms.into());
         let (cluster_id, events) = (config.cluster_id.clone(), self.events.clone());
         // Connect by the address: the node id of a bootstrap server is not known.
         let to = Address { host: to.host, port: to.port };
         let idle = self.idle_connections.remove(&to);
+        let resolver = Arc::clone(&self.resolver);
         let call = move || -> Result<Event> {
-            let mut connection = idle.map_or_else(|| Connection::open(&to, deadline), Ok)?;
+            let (mut connection, deadline) = if let Some(connection) = idle {
+                (connection, Instant::now() + timeout)
+            } else {
+                // After a slow lookup the response comes too late, but the retry has a connection.
+                let addresses = resolver.resolve(&to, timeout)?;
+                let deadline = Instant::now() + timeout;
+                (Connection::open(&addresses, deadline)?, deadline)
+            };
             let response = connection.call(&cluster_id, &request, deadline)?;
             Ok(Event::Response(correlation, response, Some((to, connection))))
         };

@@ -20,6 +20,9 @@ mod example;
 #[path = "../../examples/kraft_server/files.rs"]
 mod files;
 #[cfg(feature = "wire")]
+#[path = "../../examples/kraft_server/lookup.rs"]
+mod lookup;
+#[cfg(feature = "wire")]
 #[allow(dead_code, reason = "only the program calls `run`")]
 #[path = "../../examples/kraft_server/server.rs"]
 mod server;
@@ -29,6 +32,8 @@ mod server;
 mod on_files;
 #[cfg(feature = "wire")]
 mod on_sockets;
+#[cfg(feature = "wire")]
+mod slow_lookups;
 #[cfg(feature = "wire")]
 mod under_load;
 

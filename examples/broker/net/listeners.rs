@@ -1,12 +1,12 @@
 //! The listeners of the broker, and how it connects to those of its peers. They come from Kafka's
 //! keys in `--config-file`, or else from `--listen`, `--advertised` and `--listener`.
 
-use super::Stream;
 use super::address_limits::{AddressLimits, AddressQuotas};
 use super::admission::Admission;
 use super::reconfiguration::Replaceable;
 use super::sasl::{Login, SaslServer};
 use super::tls::{TlsClient, TlsServer};
+use super::{Stream, lookup};
 use crate::args::{Args, Endpoint, parse_listener_name, split_address};
 use crate::config::access::FileValues;
 use crate::config::file::{ConfigError, ConfigFile, ListenerConfig, Problems};
@@ -114,7 +114,8 @@ impl Connector {
 
     /// Connects, and completes the handshake of TLS. SASL is up to the caller.
     pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<Stream> {
-        let socket = TcpStream::connect((host, port)).await?;
+        let addresses = lookup::resolve(host, port).await?;
+        let socket = TcpStream::connect(&*addresses).await?;
         socket.set_nodelay(true)?;
         match &self.tls {
             Some(tls) => tls.get().connect(host, socket).await,

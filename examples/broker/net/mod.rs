@@ -11,6 +11,7 @@ mod credentials;
 pub(crate) mod crypto;
 pub(crate) mod frame;
 mod listeners;
+pub(crate) mod lookup;
 pub(crate) mod memory_pool;
 mod reconfiguration;
 pub(crate) mod sasl;

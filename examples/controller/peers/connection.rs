@@ -4,6 +4,7 @@
 use super::{Context, DISCONNECTED};
 use crate::client::Failure;
 use crate::frame;
+use crate::lookup;
 use crate::node::Input;
 use crate::print_line;
 use bytes::Bytes;
@@ -132,7 +133,8 @@ impl Connection {
     async fn connect(&mut self) -> Result<OpenConnection, Failure> {
         sleep_until(self.next_attempt).await;
         self.next_attempt = Instant::now() + RECONNECT_BACKOFF;
-        let stream = TcpStream::connect((self.peer.host.as_str(), self.peer.port)).await?;
+        let addresses = lookup::resolve(&self.peer.host, self.peer.port).await?;
+        let stream = TcpStream::connect(&*addresses).await?;
         stream.set_nodelay(true)?;
         let mut open =
             OpenConnection { stream, versions: PeerVersions::default(), correlation_id: 0 };

@@ -1,6 +1,8 @@
 //! Connections to other nodes: one per node, with at most one request in flight.
 
 mod connection;
+#[cfg(test)]
+mod tests;
 
 use crate::node::Input;
 use kafka_coordination::ErrorCode;

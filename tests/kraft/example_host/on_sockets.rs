@@ -1,7 +1,6 @@
 //! The example's connections, with peers that are silent, slow or wrong.
 
 use super::connection::Connection;
-use kafka_coordination::kraft::format::Address;
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
@@ -10,7 +9,7 @@ use std::time::{Duration, Instant};
 /// The error of a connection to a peer that does this, and that then waits until it is closed.
 fn failure(timeout: Duration, peer: fn(&TcpStream)) -> Box<dyn std::error::Error + Send + Sync> {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = Address { host: "127.0.0.1".into(), port: listener.local_addr().unwrap().port() };
+    let address = listener.local_addr().unwrap();
     thread::spawn(move || {
         let (mut socket, _) = listener.accept()?;
         peer(&socket);
@@ -18,7 +17,7 @@ fn failure(timeout: Duration, peer: fn(&TcpStream)) -> Box<dyn std::error::Error
         socket.read_to_end(&mut Vec::new())
     });
     let start = Instant::now();
-    let error = Connection::open(&address, start + timeout).err().unwrap();
+    let error = Connection::open(&[address], start + timeout).err().unwrap();
     assert!(start.elapsed() < timeout + Duration::from_secs(10), "{error}");
     error
 }

@@ -5,6 +5,7 @@ use super::connection::MAX_REQUEST_BYTES;
 use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
 use super::host::{Disk, Host, Outcome, Result, Settings, bootstrap, format, voter_node};
+use super::lookup::{Resolver, look_up};
 use super::server::{Event, Server, accept};
 use crate::events::without_host_mistakes;
 use bytes::Bytes;
@@ -31,7 +32,7 @@ fn start(disk: &MemoryDisk, voter: &str, events: SyncSender<Event>) -> Result<Se
     let settings = Settings { append_linger_ms: 0, records_per_snapshot: u32::MAX, ..SETTINGS };
     let host =
         Host::start(settings, &[voter.parse()?], disk.clone(), SeededRandom::new(0), &clock)?;
-    Ok(Server::new(host, clock, events))
+    Ok(Server::new(host, clock, events, Resolver::new(Box::new(look_up))))
 }
 
 fn largest_batch_bytes(disk: &MemoryDisk) -> usize {

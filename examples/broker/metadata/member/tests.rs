@@ -6,6 +6,7 @@ mod reconfiguration;
 use super::*;
 use crate::args::Args;
 use crate::metadata::MetadataSource;
+use crate::net::lookup::tests::supply_slowly;
 use crate::self_test::TestBroker;
 use crate::self_test::client::Client;
 use crate::tests::crash::Directory;
@@ -58,6 +59,16 @@ async fn heartbeats_continue_while_the_runtime_is_blocked_under_the_locks() {
     let heartbeats =
         quorum.publisher.replicas.inspect(|_| [(); 3].map(|()| controller.heartbeat()));
     assert_eq!(heartbeats.map(|it| it.broker_epoch), [FakeController::BROKER_EPOCH; 3]);
+}
+
+#[tokio::test]
+async fn a_broker_registers_with_lookups_of_five_seconds() {
+    let mut controller = FakeController::start(&[1]);
+    controller.node.host = "controller.test".into();
+    supply_slowly(&controller.node.host);
+    let (quorum, _directory) = member_of(&controller, "slow-lookups", "");
+    let _running = start(&quorum);
+    assert_eq!(controller.heartbeat().broker_epoch, FakeController::BROKER_EPOCH);
 }
 
 #[tokio::test]
