@@ -157,7 +157,7 @@ impl Model {
             Step::Reject => {
                 let Some(write) = self.in_flight.take() else { return };
                 self.call(|it, env| {
-                    it.appended(write.id(), Err(ErrorCode::NotEnoughReplicas), env)
+                    it.appended(write.id(), Err(ErrorCode::NotEnoughReplicas), env);
                 });
             }
             Step::Commit => {
