@@ -1,5 +1,5 @@
-//! The decision whether a heartbeat response requests the topology description (KIP-1331), with
-//! many groups.
+//! The decision whether a heartbeat response requests the topology description (KIP-1331), and
+//! the cleanup of descriptions, with many groups.
 //!
 //! `cargo bench --bench topology`
 
@@ -14,12 +14,17 @@
     reason = "a benchmark, with small numbers"
 )]
 
+mod cleanup;
 mod heartbeat;
+#[path = "../../tests/support/streams_group.rs"]
+#[allow(dead_code, reason = "the tests use the rest")]
+mod streams_host;
 #[path = "../support/timing.rs"]
 mod timing;
 
 fn main() {
     let mut criterion = timing::criterion();
     heartbeat::bench(&mut criterion);
+    cleanup::bench();
     criterion.final_summary();
 }
