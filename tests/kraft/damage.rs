@@ -362,10 +362,13 @@ fn the_minute_starts_again_after_a_node_was_behind_or_had_no_leader() {
 fn a_voter_and_a_node_that_is_meant_to_observe_do_not_warn() {
     let mut broker = with_auto_join();
     broker.can_become_voter = false;
+    broker.quorum.local_directory_id = on_another_disk(1).directory_id.unwrap();
     for (config, storage) in [
         (with_auto_join(), storage(&[1, 2, 3], &[(9, 5)], led_by(2))),
         (config(), storage(&[2, 3], &[(9, 5)], led_by(2))),
-        (broker, storage(&[2, 3], &[(9, 5)], led_by(2))),
+        (broker.clone(), storage(&[2, 3], &[(9, 5)], led_by(2))),
+        // The advice to remove voter 1 would be wrong for a broker that has its id.
+        (broker, storage(&[1, 2, 3], &[(9, 5)], led_by(2))),
         (with_auto_join(), static_storage(&[2, 3], &[(9, 5)], led_by(2))),
     ] {
         let mut host = Host::start(config, storage);

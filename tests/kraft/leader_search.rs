@@ -49,9 +49,9 @@ fn silent_bootstrap_servers_take_turns() {
 }
 
 #[test]
-fn the_address_of_a_silent_leader_gets_no_turn_of_its_own() {
+fn a_silent_leader_is_asked_once_between_two_other_servers() {
     let mut host = observer(led_by(2), &[2, 3, 4].map(node));
-    assert_eq!(time_out(&mut host, 10), [2, -2, 2, -3, 2, -4, 2, -3, 2, -4]);
+    assert_eq!(time_out(&mut host, 9), [2, -2, -3, 2, -4, 2, -3, 2, -4]);
     // Another port of the leader's host is another node.
     let mut host = observer(led_by(2), &[node(3), Node { port: 1, ..node(2) }, node(2)]);
     assert_eq!(time_out(&mut host, 6), [2, -2, 2, -3, 2, -2]);
@@ -66,6 +66,14 @@ fn the_choice_is_random_for_a_fetch_timeout() {
         host.advance(ms);
         assert_eq!(host.take_only_request().1.id, expected);
     }
+}
+
+#[test]
+fn a_short_search_asks_the_leader_after_its_address_too() {
+    let mut host = observer(led_by(2), &[node(2)]);
+    assert_eq!(time_out(&mut host, 1), [2]);
+    respond(&mut host, Response::Failed(ErrorCode::BrokerNotAvailable));
+    assert_eq!(host.take_only_request().1, node(2));
 }
 
 #[test]
@@ -88,9 +96,11 @@ fn a_search_ends_with_a_successful_fetch_or_a_new_epoch() {
 /// The only server is the leader itself, or one name stands for all nodes.
 #[test]
 fn a_single_bootstrap_server_is_asked_again_and_again() {
-    for server in [node(2), node(9)] {
+    for (server, expected) in [(node(2), [2, -2, -2, -2]), (node(9), [2, -2, 2, -2])] {
         let mut host = observer(led_by(2), &[server]);
-        assert_eq!(time_out(&mut host, 6), [2, -2, 2, -2, 2, -2]);
+        assert_eq!(time_out(&mut host, 4), expected);
+        respond(&mut host, fetch_response(2, 5, empty_fetch_response(None)));
+        assert_eq!(host.take_only_request().1, node(2));
     }
 }
 
@@ -115,7 +125,8 @@ fn nodes_that_refuse_connections_are_each_asked_once_in_a_backoff() {
             host.tick();
         }
         let backoffs = usize::try_from(3 * TIMEOUT_MS / 20).unwrap();
-        assert_eq!(requests, backoffs * (servers.len() + 1));
+        let expected = backoffs * servers.len()..=backoffs * (servers.len() + 1);
+        assert!(expected.contains(&requests), "{requests}");
         respond(&mut host, fetch_response(2, 5, empty_fetch_response(Some(10))));
         assert_eq!(host.replica.log().high_watermark(), 10);
     }
@@ -130,7 +141,7 @@ fn a_download_goes_on_after_a_long_search() {
     let chunk =
         FetchedSnapshot { snapshot, size: 9, position: 0, bytes: Bytes::from_static(b"one") };
     respond(&mut host, Response::FetchSnapshot(peer_response(ErrorCode::None, Some(2), 5, chunk)));
-    assert_eq!(time_out(&mut host, 6), [2, -2, 2, -3, 2, -4]);
+    assert_eq!(time_out(&mut host, 5), [2, -2, -3, 2, -4]);
     let (_, _, request) = host.take_only_request();
     assert!(matches!(&request, Request::FetchSnapshot(it) if it.position == 3), "{request:?}");
 }

@@ -6,7 +6,7 @@ use crate::node::key;
 use crate::transitions;
 
 impl Cluster {
-    /// Checks the warnings of the node's last input. `sender` is the node whose request that was.
+    /// Checks the warnings of the node's last input. If that was a fetch from offset 0, `sender` has sent it.
     pub(crate) fn check_damage(&self, index: usize, sender: Option<usize>) -> Result<(), String> {
         let has_new_disk = |index: usize| self.nodes[index].key() != key(index);
         let is_explained = |warning: &String| {

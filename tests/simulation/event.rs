@@ -45,6 +45,19 @@ impl EventQueue {
         self.queue.insert((at, self.sequence), Box::new(event));
     }
 
+    /// Removes a node's `Flushed` events. Returns their incarnations and end offsets.
+    pub(crate) fn take_flushes(&mut self, index: usize) -> Vec<(u64, i64)> {
+        let mut flushes = Vec::new();
+        self.queue.retain(|_, event| match **event {
+            Event::Flushed { node, incarnation, end_offset } if node == index => {
+                flushes.push((incarnation, end_offset));
+                false
+            }
+            _ => true,
+        });
+        flushes
+    }
+
     /// Removes the next event, if it is due at or before `until`.
     pub(crate) fn pop(&mut self, until: i64) -> Option<(i64, Event)> {
         let next = self.queue.first_entry().filter(|next| next.key().0 <= until)?;

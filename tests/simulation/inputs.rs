@@ -132,6 +132,7 @@ impl Cluster {
         if matches!(request, Request::Fetch(_) | Request::FetchSnapshot(_)) {
             node.timers.senders.insert(node::id(from));
         }
+        let is_from_0 = matches!(&request, Request::Fetch(fetch) if fetch.log_end.offset == 0);
         let pending = PendingRequest {
             sender: Some((from, correlation)),
             request: Some(request),
@@ -144,7 +145,7 @@ impl Cluster {
             }
         }
         self.check_prediction(to, &prediction)?;
-        self.check_damage(to, Some(from))?;
+        self.check_damage(to, is_from_0.then_some(from))?;
         if bug == Some(InjectedBug::CommitsEarlierEpochs)
             && let Some(offset) =
                 buggy_replica::high_watermark_ignoring_epoch_start(&self.nodes[to])
@@ -239,20 +240,35 @@ impl Cluster {
         incarnation: u64,
         end_offset: i64,
     ) -> Result<(), String> {
+        if self.report_flush(index, incarnation, end_offset) {
+            self.execute_effects(index)?;
+        }
+        Ok(())
+    }
+
+    /// Reports the flushes that still run, as a host must before it cuts or replaces its log.
+    pub(crate) fn complete_flushes(&mut self, index: usize) {
+        for (incarnation, end_offset) in self.events.take_flushes(index) {
+            self.report_flush(index, incarnation, end_offset);
+        }
+    }
+
+    /// Returns whether the replica that has requested the flush still runs.
+    fn report_flush(&mut self, index: usize, incarnation: u64, end_offset: i64) -> bool {
         let bug = self.bug_of(index);
         let (now, node) = (self.now, &mut self.nodes[index]);
         // A flush does not outlive a crash, which has lost its records.
         if node.incarnation != incarnation {
-            return Ok(());
+            return false;
         }
         let clock = node.clock(now);
-        let Some(replica) = &mut node.replica else { return Ok(()) };
+        let Some(replica) = &mut node.replica else { return false };
         // Records that were truncated meanwhile are not made durable.
         if bug != Some(InjectedBug::SkipsFlush) {
             node.disk.flush(end_offset.min(node.disk.end_offset()));
         }
         replica.flushed(end_offset, &mut node.random, clock);
-        self.execute_effects(index)
+        true
     }
 }
 

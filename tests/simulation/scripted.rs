@@ -3,6 +3,7 @@
 use crate::cluster::Cluster;
 use crate::coverage::Coverage;
 use crate::disk::Disk;
+use crate::event::Event;
 use crate::node::{Release, key};
 use crate::rng::Rng;
 use crate::scenario_config::ScenarioConfig;
@@ -213,6 +214,24 @@ fn a_replica_restarts_at_its_snapshot_if_a_crash_empties_its_log() {
     let committed = cluster.safety.committed_offset();
     cluster.run_until(15_000).expect("it is valid");
     assert!(cluster.nodes[observer].state_machine.next_offset > committed);
+}
+
+/// A short flush can overtake a long one, which then still runs when the log is cut.
+#[test]
+fn a_slow_flush_is_reported_before_a_truncation() {
+    let mut cluster = Cluster::with_config(ScenarioConfig::fault_free(), Rng::new(1), None, false);
+    cluster.run_until(5_000).expect("it is valid");
+    let node = cluster.leader().expect("there is a leader");
+    cluster.network_partitions.extend((0..4).flat_map(|peer| [(node, peer), (peer, node)]));
+    cluster.run_until(10_000).expect("it is valid");
+    let (incarnation, disk) = (cluster.nodes[node].incarnation, &cluster.nodes[node].disk);
+    let end_offset = disk.end_offset();
+    cluster.scenario_config.append_interval_ms = 60_000;
+    cluster.events.push(19_000, Event::Flushed { node, incarnation, end_offset });
+    cluster.network_partitions.clear();
+    cluster.run_until(18_000).expect("it is valid");
+    assert_eq!(cluster.events.take_flushes(node), []);
+    assert_eq!(cluster.nodes[node].state_machine.next_offset, cluster.safety.committed_offset());
 }
 
 #[test]

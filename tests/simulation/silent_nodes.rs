@@ -32,11 +32,14 @@ enum Cause {
 /// A quorum whose leader has been stable for some seconds.
 fn settled(voters: usize, observers: usize, seed: u64) -> Result<Cluster, String> {
     let mut rng = Rng::new(seed);
+    let is_idle = rng.chance(500);
     let config = ScenarioConfig {
         nodes: voters + observers,
         voters,
         max_delay_ms: rng.below_u32(20),
-        append_interval_ms: 300 + rng.millis(3_000),
+        // Each record makes all nodes fetch at once. Without records their fetches drift apart, so the
+        // voters can elect a leader before an observer has noticed anything.
+        append_interval_ms: if is_idle { i64::MAX } else { 300 + rng.millis(3_000) },
         ..ScenarioConfig::fault_free()
     };
     let mut cluster = Cluster::with_config(config, rng, None, false);
@@ -45,7 +48,8 @@ fn settled(voters: usize, observers: usize, seed: u64) -> Result<Cluster, String
         node.config.bootstrap.truncate(voters);
         node.config.request_timeout_ms = u32::try_from(TIMEOUT_MS).expect("it is small");
     }
-    let (mut now, mut leader) = (cluster.rng.millis(1_000), None);
+    let mut now = cluster.rng.millis(if is_idle { 60_000 } else { 1_000 });
+    let mut leader = None;
     while leader.is_none() || leader != cluster.active_leader() {
         leader = cluster.active_leader();
         now += 1_500;

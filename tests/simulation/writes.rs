@@ -48,6 +48,7 @@ impl Cluster {
     }
 
     pub(crate) fn truncate(&mut self, index: usize, end_offset: i64) -> Result<(), String> {
+        self.complete_flushes(index);
         let bug = self.bug_of(index);
         let (now, node) = (self.now, &mut self.nodes[index]);
         let node_now = node.clock(now);
@@ -116,6 +117,7 @@ impl Cluster {
         index: usize,
         id: OffsetAndEpoch,
     ) -> Result<(), String> {
+        self.complete_flushes(index);
         let bug = self.bug_of(index);
         let snapshot = self.safety.snapshot(id).cloned();
         let snapshot = snapshot.ok_or_else(|| format!("no node has taken snapshot {id}"))?;

@@ -34,6 +34,8 @@ struct Search {
     started_at: Monotonic,
     /// The index after that of the last chosen server.
     next_index: usize,
+    /// Whether the last chosen server has the leader's address.
+    is_at_leader: bool,
 }
 
 /// The connections of a replica. Kafka: `RequestManager`.
@@ -159,21 +161,31 @@ impl Connections {
         }
         let count = u32::try_from(self.bootstrap_servers.len()).ok().and_then(NonZeroU32::new)?;
         let random_index = usize::try_from(random.below(count)).unwrap_or_default();
-        let started_at = self.search.map_or(now, |search| search.started_at);
-        let (start, leader) = match self.search {
-            Some(search) if now.millis_since(started_at) >= self.fetch_timeout_ms => {
-                (search.next_index, leader)
-            }
-            _ => (random_index, None),
-        };
+        let long_search = self.long_search(now);
+        let start = long_search.map_or(random_index, |search| search.next_index);
         let is_leader = |node: &Node| {
             leader.is_some_and(|leader| leader.host == node.host && leader.port == node.port)
         };
         let servers = self.bootstrap_servers.iter().enumerate();
         let ready = servers.filter(|(_, node)| self.state(node.id).is_none());
-        let (index, node) = ready.min_by_key(|&(index, node)| (is_leader(node), index < start))?;
-        self.search = Some(Search { started_at, next_index: index + 1 });
+        let (index, node) = ready.min_by_key(|&(index, node)| {
+            (long_search.is_some() && is_leader(node), index < start)
+        })?;
+        let started_at = self.search.map_or(now, |search| search.started_at);
+        self.search =
+            Some(Search { started_at, next_index: index + 1, is_at_leader: is_leader(node) });
         Some(node.clone())
+    }
+
+    /// The search, if it has lasted a fetch timeout.
+    fn long_search(&self, now: Monotonic) -> Option<Search> {
+        self.search.filter(|search| now.millis_since(search.started_at) >= self.fetch_timeout_ms)
+    }
+
+    /// Whether a long search has just asked the leader as a bootstrap server. That counts as the
+    /// leader's turn, or a silent leader would cost three request timeouts in a row.
+    pub(super) fn has_searched_at_leader(&self, now: Monotonic) -> bool {
+        self.long_search(now).is_some_and(|search| search.is_at_leader)
     }
 
     /// Milliseconds until a request may be sent to a bootstrap server.

@@ -84,6 +84,7 @@ impl Replica {
     pub(super) fn check_voter_status(&mut self, now: Monotonic) {
         let voter = self.config.quorum.local_id.and_then(|id| self.control_log.voters().get(id));
         let is_waiting = (voter.is_some() || self.may_auto_join())
+            && self.config.may_vote()
             && self.is_observer()
             && self.role() == ReplicaRole::Follower
             && self.damage_check.is_caught_up

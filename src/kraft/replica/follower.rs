@@ -328,7 +328,9 @@ impl Replica {
             self.connections.reset(leader.id);
             return self.fetch_from_bootstrap(context);
         }
-        if self.connections.is_backing_off(leader.id, context.now) {
+        if self.connections.is_backing_off(leader.id, context.now)
+            || self.connections.has_searched_at_leader(context.now)
+        {
             return self.fetch_from_bootstrap(context);
         }
         if self.connections.has_any_in_flight(context.now) {
