@@ -229,15 +229,17 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         self.host_calls.check.made(Call::Resolved);
-        let (requested_at, requested_time) =
+        let (requested_offset, requested_time) =
             self.per_type.resolutions.running.remove(group_id).unzip();
-        if self.runtime.check_available().is_err() || resolved.is_none() && requested_at.is_none() {
+        if self.runtime.check_available().is_err()
+            || resolved.is_none() && requested_offset.is_none()
+        {
             return;
         }
         let Some(mut group) = self.find_modern::<Consumer>(group_id, env) else { return };
         // The result may have topics that were created since the request. An offset that has risen
         // shows which, so only that decides whether to resolve again, as in Kafka.
-        if resolved.zip(requested_at).is_some_and(|(it, offset)| it.image_offset > offset) {
+        if resolved.zip(requested_offset).is_some_and(|(it, offset)| it.image_offset > offset) {
             group.backoff.resolved_topics = group.context.resolutions.created_topics;
         }
         let result = resolved.map(|resolved| group.write_resolution(resolved, requested_time));
