@@ -14,8 +14,9 @@ use tracing::warn;
 
 /// A lookup that takes this long may leave its request too little time, or none.
 const SLOW: Duration = Duration::from_millis(100);
-/// How long the result of a slow lookup waits for the retry.
-const RETRY_WINDOW: Duration = Duration::from_secs(10);
+/// How long the result of a slow lookup waits for the retry. It must outlast one round of an observer's
+/// search, which takes up to four seconds for each bootstrap server, or no server is ever reached.
+const RETRY_WINDOW: Duration = Duration::from_secs(60);
 /// The least time between two warnings about one name.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Peers supply the names, and each lookup that hangs keeps a thread.
@@ -222,9 +223,12 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn a_quick_or_old_result_serves_no_later_request() {
+    async fn a_later_request_gets_only_a_slow_result_of_the_last_round_of_a_search() {
         let name = "moved.test";
-        for (duration, age) in [(SLOW / 2, Duration::ZERO), (SLOW, RETRY_WINDOW)] {
+        // Each of six other controllers costs a timeout, and the silent leader another one.
+        let round = 6 * Duration::from_secs(4);
+        let cases = [(SLOW / 2, Duration::ZERO, 1), (SLOW, RETRY_WINDOW, 1), (SLOW, round, 9)];
+        for (duration, age, expected) in cases {
             drop(supply_held(name));
             let ended_at = Instant::now().checked_sub(age).unwrap();
             let former = Outcome { addresses: Ok(vec![address(9)]), ended_at };
@@ -232,7 +236,7 @@ pub(crate) mod tests {
             let lookup = Lookup { started_at: ended_at.checked_sub(duration).unwrap(), outcome };
             let resolver = Resolver::new();
             lock(&resolver.lookups).insert(name.to_owned(), lookup);
-            assert_eq!(resolver.resolve(name).await.unwrap(), [address(1)]);
+            assert_eq!(resolver.resolve(name).await.unwrap(), [address(expected)]);
         }
     }
 
