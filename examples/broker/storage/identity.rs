@@ -99,7 +99,8 @@ impl Identity {
             .map_err(|error| corrupt_file_error(path, error))?;
         let cluster_id = self.cluster_id.get_or_insert_with(|| properties.cluster_id.clone());
         properties.verify(cluster_id, node_id).map_err(|error| {
-            let remedy = "Pass that --id and --cluster-id, or choose another --data-dir";
+            let remedy = "Pass that --id and --cluster-id, or a config file with that node.id and no \
+                --cluster-id, or choose another --data-dir";
             corrupt_file_error(path, format_args!("{error}. {remedy}"))
         })?;
         Ok(properties.directory_id)

@@ -44,8 +44,8 @@ struct Node {
 }
 
 impl Node {
-    fn new(id: &'static str, parent: &Path) -> Self {
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    fn new(id: &'static str, listener: &TcpListener, parent: &Path) -> Self {
+        let address = listener.local_addr().unwrap().to_string();
         Self { id, directory: parent.join(id), address }
     }
 
@@ -73,7 +73,9 @@ fn a_node_that_has_diverged_says_so_and_keeps_its_records() {
     let name = format!("controller-diverged-{}", std::process::id());
     let parent = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     fs::create_dir_all(&parent).unwrap();
-    let [voter, logging, silent] = ["1", "2", "3"].map(|id| Node::new(id, &parent));
+    // All are bound at once, so that their ports differ.
+    let listeners = ["1", "2", "3"].map(|id| (id, TcpListener::bind("127.0.0.1:0").unwrap()));
+    let [voter, logging, silent] = listeners.map(|(id, it)| Node::new(id, &it, &parent));
     let (standalone, joining) = (["--standalone"], ["--bootstrap-servers", &voter.address]);
     let first_voter = voter.start(&standalone, Stdio::inherit());
     let stderr = parent.join("stderr");
