@@ -72,6 +72,10 @@ impl FetcherSession {
     /// both lists stays in the session. A removal is ignored if its topic id differs from the topic
     /// id in the session. An incremental request may list the changed partitions in any order.
     ///
+    /// The broker does not learn that a partition was in both lists, so it does not send an
+    /// unchanged high watermark again. If you have dropped that value, first call
+    /// [`handle_error`](Self::handle_error), which makes the request full.
+    ///
     /// In a full request, the partitions whose fetch offset has changed move to the end, and new
     /// ones follow them. So partitions take turns also if the broker opens no session (KIP-74).
     ///
