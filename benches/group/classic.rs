@@ -15,6 +15,7 @@ use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp};
 use std::hint::black_box;
 
+use crate::heartbeats::{CLASSIC_INTERVAL_MS, measure_heartbeats};
 use crate::timing::{is_measuring, measure};
 
 /// The size of a rebalancing group, and the number of such groups.
@@ -62,7 +63,8 @@ impl Host {
                 client_id: "consumer".into(),
                 client_host: "/10.0.0.1".into(),
                 rebalance_timeout_ms: 300_000,
-                session_timeout_ms: 45_000,
+                // The large groups send nothing while the heartbeats move the clock.
+                session_timeout_ms: if group < small_groups { 45_000 } else { i32::MAX },
                 subscription: &SUBSCRIPTION,
                 assignment: &ASSIGNMENT,
             });
@@ -133,8 +135,10 @@ impl Host {
     pub(crate) fn advance(&mut self, ms: i64) {
         self.now += ms;
         let (groups, env) = &mut self.coordinator_and_env();
-        groups.handle_timeout(env);
-        assert!(groups.poll().is_none(), "nothing has expired");
+        while groups.next_deadline().is_some_and(|due| due <= env.now) {
+            groups.handle_timeout(env);
+            assert!(groups.poll().is_none(), "nothing has expired");
+        }
     }
 
     /// Returns the time until the next deadline, in milliseconds.
@@ -212,16 +216,17 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let mut host = Host::new(small_groups);
         let ids: Vec<_> =
             (0..small_groups).map(|group| (group_id(group), member_id(group, 0))).collect();
-        // Groups are visited in a scattered order.
-        let next_index = |index: &mut usize| {
-            *index = (*index + 611_953) % small_groups;
-            *index
-        };
-        let mut cursor = 0;
-        measure(criterion, &heartbeat_name, || {
-            let (group, member) = &ids[next_index(&mut cursor)];
-            host.heartbeat(group, member);
-        });
+        measure_heartbeats(
+            criterion,
+            &heartbeat_name,
+            ids.len(),
+            CLASSIC_INTERVAL_MS,
+            |index, ms| {
+                host.advance(ms);
+                let (group, member) = &ids[index];
+                host.heartbeat(group, member);
+            },
+        );
         let large_groups: Vec<_> = (small_groups..count)
             .map(|group| {
                 let members: Vec<_> =

@@ -10,6 +10,7 @@ use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 use std::hint::black_box;
 
 use crate::classic::{Host, group_id, member_id};
+use crate::heartbeats::{INTERVAL_MS, measure_heartbeats};
 use crate::offsets::{MULTI_PARTITION_GROUPS, offsets_to_commit};
 use crate::timing::{is_measuring, measure};
 
@@ -84,11 +85,11 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             send_heartbeat(&mut host, &join_request)
         });
         let epochs: Vec<i32> = epochs.collect();
-        let mut cursor = 0;
-        measure(criterion, &name, || {
-            let group = next_index(&mut cursor, count);
+        measure_heartbeats(criterion, &name, count, INTERVAL_MS, |group, ms| {
+            host.advance(ms);
             _ = send_heartbeat(&mut host, &heartbeat(group, epochs[group]));
         });
+        let mut cursor = 0;
         for (size, name) in commits {
             let (offsets, active_groups) =
                 (&*offsets_to_commit(size), if size == 1 { count } else { MULTI_PARTITION_GROUPS });

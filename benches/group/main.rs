@@ -22,6 +22,7 @@ mod cluster;
 mod consumer;
 mod expiration;
 mod group_hash;
+mod heartbeats;
 mod offsets;
 mod share;
 #[path = "../../tests/support/share_group.rs"]

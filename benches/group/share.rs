@@ -1,13 +1,13 @@
 //! Heartbeats that change nothing, in a share group of 10 or 100 members with as many partitions.
 
 use criterion::Criterion;
+use kafka_coordination::broker::Shard;
 use kafka_coordination::group::GroupConfig;
 use kafka_coordination::group::share::ShareGroupConfig;
 use std::hint::black_box;
 
-use crate::consumer::next_index;
+use crate::heartbeats::{INTERVAL_MS, measure_heartbeats};
 use crate::share_group_host::{Host, heartbeat};
-use crate::timing::measure;
 
 pub(crate) fn bench(criterion: &mut Criterion) {
     for count in [10, 100] {
@@ -16,9 +16,13 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         host.add_partitions(1, "orders", count as i32);
         let members: Vec<_> = (0..count).map(|index| format!("member-{index:015}")).collect();
         let epoch = host.stabilize(&members, &["orders"]);
-        let mut cursor = 0;
-        measure(criterion, &format!("share/heartbeat/{count}"), || {
-            let request = heartbeat("g", &members[next_index(&mut cursor, count)], epoch);
+        let name = format!("share/heartbeat/{count}");
+        measure_heartbeats(criterion, &name, count, INTERVAL_MS, |member, ms| {
+            host.now += ms;
+            while host.shard.next_deadline().is_some_and(|due| due.as_millis() <= host.now) {
+                host.run(Shard::handle_timeout);
+            }
+            let request = heartbeat("g", &members[member], epoch);
             assert!(black_box(host.heartbeat(&request)).is_ok_and(|it| it.assignment.is_none()));
         });
     }

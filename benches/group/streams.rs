@@ -3,9 +3,8 @@
 use criterion::Criterion;
 use std::hint::black_box;
 
-use crate::consumer::next_index;
+use crate::heartbeats::{INTERVAL_MS, measure_heartbeats};
 use crate::streams_host::{Host, minimal_heartbeat};
-use crate::timing::measure;
 
 pub(crate) fn bench(criterion: &mut Criterion) {
     for members in [10, 500] {
@@ -13,9 +12,10 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let (mut host, threads) = Host::stable(members);
         let requests: Vec<_> =
             threads.iter().map(|thread| minimal_heartbeat(&thread.id, thread.epoch)).collect();
-        let mut cursor = 0;
-        measure(criterion, &format!("streams/heartbeat/{members}"), || {
-            let response = black_box(host.heartbeat(&requests[next_index(&mut cursor, members)]));
+        let name = format!("streams/heartbeat/{members}");
+        measure_heartbeats(criterion, &name, members, INTERVAL_MS, |member, ms| {
+            host.advance(ms);
+            let response = black_box(host.heartbeat(&requests[member]));
             assert!(response.is_ok_and(|response| response.tasks.is_none()));
         });
     }

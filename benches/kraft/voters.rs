@@ -2,6 +2,7 @@
 
 use crate::timing::measure;
 use criterion::Criterion;
+use kafka_coordination::kraft::log::{ControlMessage, ControlRecordType};
 use kafka_coordination::kraft::voters::{
     Endpoint, Endpoints, ReplicaKey, SupportedVersions, VoterNode, VoterSet,
 };
@@ -47,8 +48,11 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         };
         measure(criterion, &format!("voters/to bytes/{size}"), case);
 
+        // A replica's records take these two passes. `VoterSet::decode` takes one.
+        let key = ControlRecordType::KRaftVoters.key();
         let case = || {
-            drop(black_box(VoterSet::decode(&mut black_box(out.as_slice())).expect("as written")));
+            let message = ControlMessage::decode(&key, black_box(&out)).expect("as written");
+            drop(black_box(message.to_record().expect("valid voters")));
         };
         measure(criterion, &format!("voters/from bytes/{size}"), case);
     }

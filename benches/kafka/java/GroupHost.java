@@ -1,10 +1,8 @@
 package beside;
 
 import java.net.InetAddress;
-import java.util.HashMap;
 import java.util.Map;
 import java.util.Optional;
-import java.util.concurrent.TimeUnit;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.record.internal.RecordBatch;
 import org.apache.kafka.common.security.auth.KafkaPrincipal;
@@ -14,7 +12,7 @@ import org.apache.kafka.coordinator.common.runtime.CoordinatorExecutor;
 import org.apache.kafka.coordinator.common.runtime.CoordinatorMetadataImage;
 import org.apache.kafka.coordinator.common.runtime.CoordinatorRecord;
 import org.apache.kafka.coordinator.common.runtime.CoordinatorResult;
-import org.apache.kafka.coordinator.common.runtime.CoordinatorTimer;
+import org.apache.kafka.coordinator.common.runtime.CoordinatorTimerImpl;
 import org.apache.kafka.coordinator.common.runtime.SnapshottableCoordinator;
 import org.apache.kafka.coordinator.group.GroupConfigManager;
 import org.apache.kafka.coordinator.group.GroupCoordinatorConfig;
@@ -24,6 +22,7 @@ import org.apache.kafka.coordinator.group.metrics.GroupCoordinatorMetrics;
 import org.apache.kafka.coordinator.group.metrics.GroupCoordinatorMetricsShard;
 import org.apache.kafka.coordinator.group.modern.share.ShareGroupConfig;
 import org.apache.kafka.server.authorizer.AuthorizableRequestContext;
+import org.apache.kafka.server.util.timer.SystemTimer;
 import org.apache.kafka.timeline.SnapshotRegistry;
 
 /** A group coordinator shard whose log commits every write immediately, and whose timers never fire. */
@@ -92,7 +91,10 @@ final class GroupHost {
             .withLogContext(logContext)
             .withSnapshotRegistry(snapshots)
             .withTime(new Clock())
-            .withTimer(new Timers())
+            // A broker's timing wheel. No reaper advances it, so no session expires and it starts no thread.
+            .withTimer(new CoordinatorTimerImpl<>(logContext, new SystemTimer("groups"), (name, operation) -> {
+                throw new UnsupportedOperationException(name);
+            }))
             .withExecutor(new NoExecutor())
             .withCoordinatorMetrics(new MetricsWithoutSensors())
             .withTopicPartition(partition)
@@ -137,39 +139,6 @@ final class GroupHost {
             result.appendFuture().complete(null);
         }
         return result.response();
-    }
-
-    /** Timers that are stored and never fire. */
-    private static final class Timers implements CoordinatorTimer<CoordinatorRecord> {
-        private final Map<String, TimeoutOperation<CoordinatorRecord>> timers = new HashMap<>();
-
-        @Override
-        public void schedule(
-            String key, long delay, TimeUnit unit, boolean retry, TimeoutOperation<CoordinatorRecord> operation) {
-            timers.put(key, operation);
-        }
-
-        @Override
-        public void schedule(
-            String key, long delay, TimeUnit unit, boolean retry, long backoff, TimeoutOperation<CoordinatorRecord> operation) {
-            timers.put(key, operation);
-        }
-
-        @Override
-        public void scheduleIfAbsent(
-            String key, long delay, TimeUnit unit, boolean retry, TimeoutOperation<CoordinatorRecord> operation) {
-            timers.putIfAbsent(key, operation);
-        }
-
-        @Override
-        public void cancel(String key) {
-            timers.remove(key);
-        }
-
-        @Override
-        public boolean isScheduled(String key) {
-            return timers.containsKey(key);
-        }
     }
 
     /** The executor resolves regex subscriptions, which no group here has. */
