@@ -125,6 +125,13 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
     values[values.len() / 2]
 }
 
+/// Formats with two significant digits.
+fn two_digits(number: f64) -> String {
+    let rounded: f64 = format!("{number:.1e}").parse().expect("a number");
+    let decimals = [10.0, 1.0, 0.1].into_iter().filter(|&limit| rounded < limit).count();
+    format!("{rounded:.decimals$}")
+}
+
 /// The steps until the leader has applied a record: in an idle quorum, and right after a commit.
 fn commit_latencies<Q: Quorum>() -> [usize; 2] {
     let mut quorum = Q::start(VOTERS, true);
@@ -152,9 +159,8 @@ fn main() {
         let theirs = median(rounds.iter().map(|(_, theirs)| theirs.0));
         let ratio = median(rounds.iter().map(|(ours, theirs)| ours.0 / theirs.0));
         let ((_, our_messages), (_, their_messages)) = rounds[0];
-        println!(
-            "| {name} | {ours:.2} | {theirs:.2} | {ratio:.2}× | {our_messages}, {their_messages} |"
-        );
+        let [ours, theirs, ratio] = [ours, theirs, ratio].map(two_digits);
+        println!("| {name} | {ours} | {theirs} | {ratio}× | {our_messages}, {their_messages} |");
     }
     let (ours, theirs) = (commit_latencies::<KRaft>(), commit_latencies::<RaftRs>());
     println!("\nWith 1 ms for a hop and for a flush, a commit takes:");
