@@ -4,7 +4,9 @@ use crate::host::{Host, config, static_storage, storage};
 use crate::peers::{Transition, fetch_request};
 use crate::random::ZeroRandom;
 use bytes::Bytes;
+use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::ReplicaRole::{Follower, Resigned, Unattached};
+use kafka_coordination::kraft::log::encode_data_batch;
 use kafka_coordination::kraft::message::BatchContent;
 use kafka_coordination::kraft::voters::KRaftVersion;
 use kafka_coordination::kraft::{ElectionState, ReplicaAppendError, ReplicaEffect, UpgradeMode};
@@ -28,9 +30,13 @@ fn appended_batches(host: &mut Host) -> Vec<(i64, i64, bool)> {
 
 /// The only voter, which leads epoch 6 and whose log ends at 13, with a linger time of 50 ms.
 fn leader_with_linger() -> Host {
+    leader_with_batches_of(100)
+}
+
+fn leader_with_batches_of(bytes: usize) -> Host {
     let mut config = config();
     config.append_linger_ms = 50;
-    config.max_batch_bytes = 100;
+    config.max_batch_bytes = bytes;
     let unknown_leader = ElectionState::with_unknown_leader(5, []);
     let mut host = Host::start(config, storage(&[1], &[(9, 4)], unknown_leader));
     host.tick();
@@ -134,6 +140,31 @@ fn max_batch_bytes_is_enforced_exactly() {
         let error =
             ReplicaAppendError::TooLarge { bytes: 61 + count * length + overhead, limit: 100 };
         assert_eq!(host.replica.prepare_append(6, records(count, length), host.now), Err(error));
+    }
+}
+
+#[test]
+fn appends_fill_each_batch_exactly_to_its_encoded_size() {
+    // An offset delta, a value's length and a record's length each grow at 64 and at 8,192.
+    let many = [64, 65, 66, 8_192, 8_193].map(|count| (count, 1));
+    let long = [57, 58, 63, 64, 8_184, 8_185, 8_191, 8_192].map(|length| (2, length));
+    // The second byte of its offset delta gives the last record's length a second byte too.
+    for (count, length) in many.into_iter().chain(long).chain([(65, 57)]) {
+        let mut encoded = Vec::new();
+        encode_data_batch(0, 6, Timestamp::from_millis(0), records(count, length), &mut encoded)
+            .expect("the batch is small");
+        for (limit, fitting) in [(encoded.len(), count), (encoded.len() - 1, count - 1)] {
+            let mut host = leader_with_batches_of(limit);
+            for record in records(2 * fitting + 1, length) {
+                host.replica.prepare_append(6, vec![record], host.now).expect("one record fits");
+            }
+            host.replica.schedule_append(host.now).expect("is the leader");
+            host.advance(50);
+            let batches = appended_batches(&mut host);
+            let counts: Vec<_> =
+                batches.iter().map(|&(base, last, _)| (base..=last).count()).collect();
+            assert_eq!(counts, [fitting, fitting, 1], "values of {length} bytes in {limit}");
+        }
     }
 }
 

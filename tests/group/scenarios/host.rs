@@ -25,7 +25,7 @@ pub(super) type Partitions<'a> = &'a [(&'a str, &'a [i32])];
 
 #[derive(Clone)]
 pub(super) struct Host {
-    config: GroupConfig,
+    pub(super) config: GroupConfig,
     pub(super) coordinator: GroupCoordinator,
     /// The topics "a" and "b", with two partitions each.
     image: ClusterImage,

@@ -9,6 +9,7 @@ mod committed_groups;
 mod committed_reads;
 mod complexity;
 mod consumers;
+mod encoded_sizes;
 mod events;
 mod failed_writes;
 mod failover;

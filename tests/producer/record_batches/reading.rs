@@ -75,20 +75,22 @@ fn records_are_written_as_kafka_writes_them() {
 
 #[test]
 fn long_records_and_tombstones_are_read_as_they_were_written() {
-    let long = [7; 300];
-    let written: [(&[u8], Option<&[u8]>); 4] =
-        [(b"", None), (&long, Some(b"")), (b"k", Some(&long)), (&long[..64], Some(&long[..63]))];
+    // A length or an offset delta takes two bytes from 64 on, and three from 8,192 on.
+    let long = [7; 8_192];
+    let mut written: Vec<(&[u8], Option<&[u8]>)> = Vec::new();
+    for field in [63, 64, 8_191, 8_192].map(|length| &long[..length]) {
+        written.push((field, Some(b"")));
+        written.push((b"k", Some(field)));
+    }
+    written.resize(8_193, (b"", None));
     let header = BatchHeader::new(Timestamp::from_millis(5));
-    let bytes = encode_records(header, written.iter().copied().cycle().take(100)).unwrap();
-    assert_eq!(read(&bytes).unwrap().last_offset, 99);
+    let bytes = encode_records(header, written.iter().copied()).unwrap();
+    assert_eq!(read(&bytes).unwrap().last_offset, 8_192);
     let batch = RecordBatch::read(&bytes).unwrap();
     for (delta, record) in (0..).zip(batch.records().unwrap()) {
         let record = record.unwrap();
         assert_eq!((record.offset_delta, record.timestamp), (delta, header.base_timestamp));
-        assert_eq!(
-            (record.key.unwrap(), record.value),
-            written[usize::try_from(delta).unwrap() % 4]
-        );
+        assert_eq!((record.key.unwrap(), record.value), written[usize::try_from(delta).unwrap()]);
     }
     let no_records = encode_records(header, []).unwrap_err();
     assert_eq!(no_records, Error::Count { count: 0, last_offset_delta: 0, bytes: 0 });
