@@ -5,7 +5,7 @@ use crate::kraft_voter_set::{record_bytes, record_value};
 use crate::pins;
 use crate::quorum::{uuid, uuid_string, voters};
 use crate::runner::{Outcome, VectorSuite};
-use crate::value::from_hex;
+use crate::value::{from_hex, integer_json};
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{
     BatchError, ControlBatch, ControlMessage, ControlRecordType, KRaftVersionRecord,
@@ -277,11 +277,6 @@ fn kraft_version(record: KRaftVersionRecord) -> Value {
 fn snapshot_header(record: SnapshotHeaderRecord) -> Value {
     let timestamp = integer_json(record.last_contained_log_timestamp.as_millis());
     json!({"version": record.version, "last_contained_log_timestamp": timestamp})
-}
-
-/// Converts an integer to the JSON of the vectors, which use a string beyond 2^53.
-fn integer_json(number: i64) -> Value {
-    if number.unsigned_abs() > 1 << 53 { json!(number.to_string()) } else { json!(number) }
 }
 
 /// Like [`check_batches`], but a snapshot that Kafka reads to its end must also end with its footer.

@@ -4,6 +4,7 @@
 use crate::fields::Fields;
 use crate::quorum::{StepResult, each_operation, voters};
 use crate::runner::{Outcome, VectorSuite};
+use crate::value::integer_json;
 use kafka_coordination::kraft::log::{LogHistory, VoterHistory};
 use kafka_coordination::kraft::voters::VoterSet;
 use serde_json::{Value, json};
@@ -39,10 +40,10 @@ fn voter_set_history(scenario: &Fields<'_>) -> Result<(), String> {
             }
             "last_entry" => history.last_entry().map_or(
                 Value::Null,
-                |(offset, voters)| json!({"offset": offset, "value": set_index(voters)}),
+                |(offset, voters)| json!({"offset": integer_json(offset), "value": set_index(voters)}),
             ),
             "last_value" => set_index(history.last_value()),
-            "last_voter_set_offset" => json!(history.last_offset()),
+            "last_voter_set_offset" => json!(history.last_offset().map(integer_json)),
             "truncate_new_entries" => {
                 history.truncate_new_entries(step.integer("end_offset")?);
                 Value::Null
@@ -66,7 +67,7 @@ fn log_history(scenario: &Fields<'_>) -> Result<(), String> {
     each_operation(scenario, |op, step| {
         Ok(Ok(match op {
             "add_at" => {
-                let value: i64 = step.integer("value")?;
+                let value = integer_json(step.integer("value")?);
                 return Ok(add_result(history.add_at(step.integer("offset")?, value).is_ok()));
             }
             "value_at_or_before" => json!(history.value_at_or_before(step.integer("offset")?)),
@@ -74,7 +75,7 @@ fn log_history(scenario: &Fields<'_>) -> Result<(), String> {
                 let entry = history.last_entry();
                 entry.map_or(
                     Value::Null,
-                    |(offset, value)| json!({"offset": offset, "value": value}),
+                    |(offset, value)| json!({"offset": integer_json(offset), "value": value}),
                 )
             }
             "truncate_new_entries" => {

@@ -202,10 +202,11 @@ fn stateless_operation(op: &str, step: &Fields<'_>) -> Result<StepResult, String
             json!({"size": endpoints.len(), "is_empty": endpoints.is_empty()})
         }
         "dynamic_voters_parse" => {
-            let listener = ListenerName::new(step.string("listener")?);
+            let listener = ListenerName::normalised(step.string("listener")?);
             let Ok(parsed) = step.string("text")?.parse::<DynamicVoters>() else {
                 return Ok(Err(ILLEGAL_ARGUMENT));
             };
+            let Ok(listener) = listener else { return Ok(Err(CONFIG_EXCEPTION)) };
             let voters = voters_value(&parsed.to_voter_set(&listener));
             json!({"text": parsed.to_string(), "voters": voters})
         }

@@ -3,7 +3,7 @@
 use crate::fields::{Fields, check_eq};
 use crate::runner::{Outcome, VectorSuite};
 use crate::transaction_records::hex;
-use crate::value::from_hex;
+use crate::value::{from_hex, integer_json};
 use kafka_coordination::metadata::record::{
     EndpointEntry, EntityEntry, FeatureEntry, List, MetadataRecord, MetadataRecordError, Secret,
     Text,
@@ -75,7 +75,7 @@ macro_rules! to_json {
 
 to_json! {
     bool, i8, i16, u16, i32 => |it| it;
-    i64 => |it| if it.unsigned_abs() > 1 << 53 { json!(it.to_string()) } else { json!(it) };
+    i64 => |it| integer_json(it);
     f64 => |it| hex(&it.to_be_bytes());
     &[u8] => |it| hex(it);
     Text<'_>, TopicId, LogDirectoryId => |it| it.to_string();

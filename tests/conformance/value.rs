@@ -2,7 +2,7 @@
 
 use crate::fields::{Fields, integer};
 use kafka_coordination::{ErrorCode, TopicId};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The topic ids of a scenario, by their aliases.
@@ -57,6 +57,11 @@ pub(crate) fn optional_integer<T: TryFrom<i64>>(value: &Value) -> Result<Option<
         return Ok(None);
     }
     integer(value).map(Some)
+}
+
+/// Converts an integer to the JSON of the vectors, which use a string beyond 2^53.
+pub(crate) fn integer_json(number: i64) -> Value {
+    if number.unsigned_abs() > 1 << 53 { json!(number.to_string()) } else { json!(number) }
 }
 
 /// The error with this name.

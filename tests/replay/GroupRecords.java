@@ -36,6 +36,7 @@ final class GroupRecords {
     static final String PROCESS_ID = "p";
     static final int TIMEOUT_MS = Integer.MAX_VALUE;
 
+    private static final int FIRST_PENDING_PARTITION = 100;
     private static final GroupCoordinatorRecordSerde SERDE = new GroupCoordinatorRecordSerde();
 
     private record Config(String key, String value) {}
@@ -73,8 +74,8 @@ final class GroupRecords {
             shard.replay(offsetCommit(id, partition));
         }
         int pending = group.int32("pending_transactional_offsets");
-        for (int partition = 0; partition < pending; partition++) {
-            shard.replay(offsetCommit(id, partition), /* producerId */ 1, (short) 0);
+        for (int index = 0; index < pending; index++) {
+            shard.replay(offsetCommit(id, FIRST_PENDING_PARTITION + index), /* producerId */ 1, (short) 0);
         }
     }
 

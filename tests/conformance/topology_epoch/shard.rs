@@ -294,7 +294,8 @@ impl Replay {
         let is_blocked = streams.is_some_and(|it| it.belief.stored.blocks_expiry());
         let may_remove = manager(self.has_plugin).may_remove("g", streams.as_ref());
         assert_eq!(may_remove, !self.has_plugin || !is_blocked, "the manager agrees");
-        may_remove
+        // A share group never expires, which is not for the manager to decide.
+        may_remove && group.kind != "share"
     }
 
     fn write(&mut self, group_id: &str, stored_epochs: Belief) -> Vec<String> {
