@@ -50,10 +50,13 @@ pub(super) fn check(file: &ConfigFile) -> Result<(), ConfigError> {
 
 fn check_roles(file: &ConfigFile) -> Result<(), ConfigError> {
     match file.get("process.roles") {
-        Some(roles) if roles.items().any(|role| role != "broker") => Err(roles.error(
+        Some(roles) if roles.items().any(|role| role == "controller") => Err(roles.error(
             "this program is only a broker, without combined mode. Replace a Kafka node that is no \
              controller, or join as a new broker and reassign this node's partitions",
         )),
+        Some(roles) if roles.items().any(|role| role != "broker") => {
+            Err(roles.error("expected broker, in lower case and without quotes"))
+        }
         _ => Ok(()),
     }
 }

@@ -148,6 +148,9 @@ fn the_authorizer_has_the_super_users_of_the_file() {
 fn a_refusal_names_the_key_and_the_fix() {
     for (line, expected) in [
         ("process.roles=broker,controller", "only a broker"),
+        ("process.roles=controller", "only a broker"),
+        ("process.roles=\"broker\"", "expected broker"),
+        ("process.roles=Broker", "expected broker"),
         ("controller.quorum.bootstrap.servers=", "missing"),
         ("controller.quorum.voters=1@c", "line 14: item 1: expected HOST:PORT"),
         ("node.id=-1", "missing"),
