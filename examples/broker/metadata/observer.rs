@@ -74,6 +74,17 @@ fn config(args: &ClusterArgs, cluster_id: &str, random: &mut SystemRandom) -> Re
     config
 }
 
+/// Before Kafka 3.9 a response lacks the leader's address. Only the leader serves a fetch without an
+/// error, so it is the address of the responder.
+fn add_leader_address(response: &mut Response, responder: &Node) {
+    if let Response::Fetch(fetched) = response
+        && fetched.nodes.is_empty()
+        && let Some(partition) = fetched.partition.as_ref().filter(|it| it.error.is_none())
+    {
+        fetched.nodes.extend(partition.leader_id.map(|id| Node { id, ..responder.clone() }));
+    }
+}
+
 impl<'a> Observer<'a> {
     fn new(quorum: &'a Quorum) -> Result<Self, MembershipError> {
         let mut random = SystemRandom::new();
@@ -117,7 +128,8 @@ impl<'a> Observer<'a> {
                 {
                     fetch.replica = key;
                 }
-                let response = self.send(&to, &request).await?;
+                let mut response = self.send(&to, &request).await?;
+                add_leader_address(&mut response, &to);
                 let now = self.quorum.now();
                 self.replica.handle_response(correlation, response, &mut self.random, now);
             }
@@ -243,6 +255,33 @@ impl<'a> Observer<'a> {
 mod tests {
     use super::*;
     use crate::tests::fake_controller::{FakeController, member_of};
+    use kafka_coordination::kraft::message::{Answer, FetchedRecords, PartitionAnswer};
+
+    #[test]
+    fn a_controller_that_serves_a_fetch_and_names_no_address_is_the_leader() {
+        let node = |id, host: &str| Node { id, host: host.into(), port: 9093 };
+        let response = |error, leader: Option<Node>| {
+            let body = FetchedRecords {
+                high_watermark: Some(1),
+                log_start_offset: 0,
+                diverging: None,
+                snapshot: None,
+                records: Vec::new(),
+            };
+            let partition = Some(PartitionAnswer { error, leader_id: Some(1), epoch: 5, body });
+            let nodes = leader.into_iter().collect();
+            Response::Fetch(Answer { error: ErrorCode::None, partition, nodes })
+        };
+        for error in ErrorCode::all() {
+            let named = Some(node(1, "named"));
+            let inferred = error.is_none().then(|| node(1, "bootstrap"));
+            for (sent, expected) in [(None, inferred), (named.clone(), named)] {
+                let mut completed = response(error, sent);
+                add_leader_address(&mut completed, &node(-2, "bootstrap"));
+                assert_eq!(completed, response(error, expected));
+            }
+        }
+    }
 
     #[tokio::test]
     async fn fetches_have_the_broker_id_only_if_it_is_known_to_be_no_voter() {
