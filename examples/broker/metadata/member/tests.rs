@@ -1,6 +1,7 @@
 //! The lifecycle of a broker, against a controller that accepts everything.
 
 mod access_configs;
+mod lost_metadata;
 mod reconfiguration;
 
 use super::*;
@@ -35,6 +36,7 @@ async fn catch_up_times_out_when_no_metadata_arrives() {
     let config = lifecycle_config(&quorum, &advertised());
     let result = timeout(Duration::from_secs(60), catch_up(&quorum, &config)).await;
     assert!(matches!(result, Ok(Err(MembershipError::Unreachable { .. }))), "{result:?}");
+    assert!(format!("{result:?}").contains("the leader has sent no"), "{result:?}");
 }
 
 #[tokio::test]
