@@ -16,6 +16,20 @@ const FIRST_FETCH_VERSION_WITH_TOPIC_IDS: i16 = 13;
 const OTHER_APIS: [(ApiKey, RangeInclusive<i16>); 3] =
     [(ApiKey::Produce, 3..=13), (ApiKey::UpdateFeatures, 0..=2), (ApiKey::DescribeCluster, 0..=2)];
 
+/// The APIs that Kafka's nodes send to the active controller. They are advertised in all versions, and
+/// their requests close the connection. Kafka's nodes then look up the leader again, whereas they
+/// stay with a former leader that lacks the API.
+pub(crate) const REFUSED_APIS: [ApiKey; 8] = [
+    ApiKey::CreateTopics,
+    ApiKey::AlterPartition,
+    ApiKey::Envelope,
+    ApiKey::BrokerRegistration,
+    ApiKey::BrokerHeartbeat,
+    ApiKey::AllocateProducerIds,
+    ApiKey::ControllerRegistration,
+    ApiKey::AssignReplicasToDirs,
+];
+
 /// A decoded request, classified by its handler.
 #[derive(Debug)]
 pub(crate) enum RoutedRequest {
@@ -34,10 +48,11 @@ pub(crate) enum Decoded {
     Response(Bytes),
 }
 
-/// Returns the API keys and versions that are served and advertised.
+/// Returns the API keys and versions that are advertised.
 pub(crate) fn versions() -> impl Iterator<Item = (i16, RangeInclusive<i16>)> {
     let others = OTHER_APIS.map(|(key, versions)| (key as i16, versions));
-    served_versions().chain(others)
+    let refused = REFUSED_APIS.map(|key| (key as i16, 0..=i16::MAX));
+    served_versions().chain(others).chain(refused)
 }
 
 /// Decodes a request.

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use kafka_coordination::wire::Preamble;
 use kafka_protocol::messages::ApiKey;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -28,8 +28,26 @@ const SPARE_CONNECTIONS: usize = 32;
 /// The descriptors for the node's files, and for its own connections to peers.
 const RESERVED_DESCRIPTORS: usize = 64;
 
-/// The least time between two warnings of the limit.
+/// The least time between two warnings of one kind.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+static LIMIT_WARNING: LastWarning = LastWarning(Mutex::new(None));
+static REFUSAL_WARNING: LastWarning = LastWarning(Mutex::new(None));
+
+/// When a warning was last printed.
+struct LastWarning(Mutex<Option<Instant>>);
+
+impl LastWarning {
+    /// Returns whether the warning may be printed again, and if so starts its next interval.
+    fn renew(&self) -> bool {
+        let mut warned_at = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
+        if is_due {
+            *warned_at = Some(Instant::now());
+        }
+        is_due
+    }
+}
 
 /// Raises the limit on open files for this many connections. Returns how many it allows: a node exits
 /// if it cannot open a file.
@@ -44,7 +62,6 @@ pub(crate) fn fit_connections(wanted: usize) -> io::Result<usize> {
 pub(crate) async fn run(listener: TcpListener, max_connections: usize, node: mpsc::Sender<Input>) {
     let slots = Arc::new(Semaphore::new(max_connections));
     let mut spares = SpareConnections::default();
-    let mut warned_at: Option<Instant> = None;
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             // Out of file descriptors, most likely: connections that end will free some.
@@ -60,8 +77,7 @@ pub(crate) async fn run(listener: TcpListener, max_connections: usize, node: mps
             });
             continue;
         }
-        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
-            warned_at = Some(Instant::now());
+        if LIMIT_WARNING.renew() {
             print_line(&format!(
                 "warning: {max_connections} connections are open, so further ones are served only \
                  Raft requests (--connections, ulimit -n)"
@@ -121,6 +137,15 @@ async fn forward(
     spare: Option<&AtomicBool>,
 ) -> Option<Bytes> {
     let api_key = ApiKey::try_from(Preamble::read(&request).ok()?.api_key).ok()?;
+    if api::REFUSED_APIS.contains(&api_key) {
+        if REFUSAL_WARNING.renew() {
+            tracing::warn!(
+                "{api_key:?} is refused: this node cannot be an active controller. If the cluster \
+                 has brokers, remove this node from the voters"
+            );
+        }
+        return None;
+    }
     let body = match api::decode(request).ok()? {
         Decoded::Response(response) => return Some(response),
         Decoded::Request(body) => body,
