@@ -39,8 +39,9 @@ A start with --cluster-id formats an empty directory too. That is safe for an ob
 the loss of its disk it would vote as its former self, and committed records could be lost.
 
 An error of a peer is printed once, and the lack of a leader every ten seconds. A node exits when its disk fails, and does
-not start if its files have more damage than a crash can cause. In that case empty its directory, remove it from the
-voters and let it rejoin. Keep a directory that has the file `diverged`: it has committed records that the leader lacks.
+not start if its files have more damage than a crash can cause. Keep that directory, which can have the only copy of
+records. If the other voters have a leader, remove the node from the voters, and let it rejoin with a new directory.
+A directory with the file `diverged` has committed records that the leader lacks.
 
 Ctrl-C, SIGTERM or SIGHUP shuts the node down; a leader resigns first. SIGUSR1 prints the node's state as `state {json}`.
 

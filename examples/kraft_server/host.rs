@@ -158,7 +158,7 @@ pub(crate) fn bootstrap(disk: &mut impl Disk, voters: VoterSet, now: Timestamp) 
         return Err(format!("this node, {node}, is not among the first voters").into());
     }
     if disk.election()?.is_some() {
-        return Err("the node has run before. A new quorum needs newly formatted disks".into());
+        return Err("the node has run before. Keep this disk: a new quorum needs new ones".into());
     }
     let header = SnapshotHeader {
         last_contained_log_timestamp: now,
@@ -204,7 +204,7 @@ impl<D: Disk, R: Random> Host<D, R> {
         config.validate()?;
 
         let (storage, obsolete) = recover(&disk).map_err(|error| {
-            format!("{error}. If the disk is damaged, format a new one and add it as a new voter")
+            format!("{error}. If the disk is damaged, keep it, and add a new one as a new voter")
         })?;
         let end_offset = storage.log.end_offset();
         // If the last sync of this offset has failed, the disk can still have a higher one.

@@ -223,8 +223,9 @@ impl LogManager {
                 return error;
             }
             let message = format!(
-                "{error}. If another broker has the partition, delete {} while this one is \
-                 stopped: it then fetches the records again",
+                "{error}. If another broker leads the partition, move {} out of the log directory \
+                 while this one is stopped: it then fetches the records again. Otherwise this can \
+                 be the only complete copy",
                 path.display()
             );
             io::Error::new(ErrorKind::InvalidData, message)

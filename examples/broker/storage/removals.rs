@@ -76,7 +76,12 @@ impl Removals {
         if suffix == Suffix::Delete {
             lock(&self.renamed).push(renamed);
         } else {
-            warn!("{} is no replica of this broker, and may be deleted", renamed.display());
+            // The controllers may have been restored from an old copy.
+            warn!(
+                "{} is no replica of this broker. It can be the only copy, so delete it only if \
+                 its topic was deleted or moved on purpose",
+                renamed.display()
+            );
         }
         Ok(())
     }

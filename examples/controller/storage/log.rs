@@ -85,8 +85,9 @@ impl Log {
         if !may_start_at(start_offset) {
             let reason = format!(
                 "the last segment starts at {start_offset}, where no snapshot ends. Either files \
-                 are lost, or Kafka has rolled this log and only Kafka can run on it. Let this node \
-                 join the quorum with an empty directory, and remove its former self from the voters"
+                 are lost, or Kafka has rolled this log and only Kafka can run on it. Keep this \
+                 directory. If the other voters have a leader, let this node join the quorum with \
+                 an empty directory, and remove its former self from the voters"
             );
             return Err(disk::corrupt_file_error(directory, reason));
         }
