@@ -1,12 +1,16 @@
-"""An unmodified Apache Kafka controller, formatted with Kafka's storage tool."""
+"""Unmodified Apache Kafka nodes: a controller, formatted with Kafka's storage tool, and a broker."""
 
 import time
 
 import java
+from cluster import Cluster, wait
+from identity import LISTENER
 from node import Node
+from ports import free_ports
 from process import Died, Process
 
 START_SECONDS = 60
+BROKER_SECONDS = 120
 STARTED = "Kafka Server started"
 
 
@@ -67,3 +71,29 @@ class KafkaController(Node):
     def status(self):
         """Returns None: in Kafka only the leader describes the quorum."""
         return None
+
+
+class KafkaBroker:
+    def __init__(self, cluster: Cluster, broker: int) -> None:
+        """Starts the broker."""
+        (self.port,) = free_ports(1)
+        data = cluster.directory / f"broker-{broker}"
+        data.mkdir()
+        (data / "meta.properties").write_text(f"version=1\ncluster.id={cluster.id}\nnode.id={broker}\n")
+        properties = {
+            "process.roles": "broker",
+            "node.id": broker,
+            "listeners": f"PLAINTEXT://127.0.0.1:{self.port}",
+            "controller.listener.names": LISTENER,
+            "controller.quorum.bootstrap.servers": ",".join(node.identity.address for node in cluster.nodes.values()),
+            "log.dirs": data,
+            "log.cleaner.dedupe.buffer.size": 2 << 20,
+        }
+        file = data.with_suffix(".properties")
+        file.write_text("".join(f"{name}={value}\n" for name, value in properties.items()))
+        self._log = data.with_suffix(".log")
+        self.process = Process(f"broker {broker}", java.command("kafka.Kafka", file), self._log, is_server=True)
+
+    def await_logged(self, text: str) -> None:
+        what = f"{self.process.name} logs '{text}'"
+        wait(what, lambda: text in self._log.read_text(errors="replace"), BROKER_SECONDS)

@@ -4,20 +4,16 @@ import json
 import socket
 import struct
 from dataclasses import dataclass, field
-from pathlib import Path
 
 import java
 import metadata
 from cluster import Cluster, wait
-from identity import LISTENER
-from kafka import STARTED
-from ports import free_ports
+from kafka import STARTED, KafkaBroker
 from process import Process
 from programs import build
 from report import Report
 
 BROKERS = (11, 12)
-START_SECONDS = 120
 TOPICS = "org.apache.kafka.tools.TopicCommand"
 REASSIGN = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
 
@@ -53,26 +49,6 @@ class Observer:
         return image
 
 
-def start_broker(cluster: Cluster, broker: int, port: int) -> Path:
-    """Starts one of Kafka's brokers. Returns its log."""
-    data = cluster.directory / f"broker-{broker}"
-    data.mkdir()
-    (data / "meta.properties").write_text(f"version=1\ncluster.id={cluster.id}\nnode.id={broker}\n")
-    properties = {
-        "process.roles": "broker",
-        "node.id": broker,
-        "listeners": f"PLAINTEXT://127.0.0.1:{port}",
-        "controller.listener.names": LISTENER,
-        "controller.quorum.bootstrap.servers": ",".join(node.identity.address for node in cluster.nodes.values()),
-        "log.dirs": data,
-        "log.cleaner.dedupe.buffer.size": 2 << 20,
-    }
-    file, log = data.with_suffix(".properties"), data.with_suffix(".log")
-    file.write_text("".join(f"{name}={value}\n" for name, value in properties.items()))
-    Process(f"broker {broker}", java.command("kafka.Kafka", file), log, is_server=True)
-    return log
-
-
 def image_of_broker(port: int) -> Image:
     """A broker's response to version 1 of Metadata for all topics."""
     with socket.create_connection(("127.0.0.1", port), timeout=30) as connection, connection.makefile("rb") as stream:
@@ -104,19 +80,20 @@ def image_of_broker(port: int) -> Image:
 def observer(report: Report, cluster: Cluster) -> None:
     first = Observer(cluster, "observer")
     cluster.start()
-    ports = free_ports(len(BROKERS))
-    logs = [start_broker(cluster, broker, port) for broker, port in zip(BROKERS, ports, strict=True)]
-    wait("the brokers start", lambda: all(STARTED in log.read_text(errors="replace") for log in logs), START_SECONDS)
+    brokers = [KafkaBroker(cluster, broker) for broker in BROKERS]
+    for broker in brokers:
+        broker.await_logged(STARTED)
+    port = brokers[0].port
     expected: dict[tuple[str, int], list[int]] = {}
 
     def tool(name: str, *arguments: object) -> None:
-        java.tool(name, "--bootstrap-server", f"127.0.0.1:{ports[0]}", *arguments)
+        java.tool(name, "--bootstrap-server", f"127.0.0.1:{port}", *arguments)
 
     def check(what: str, of: Observer = first) -> None:
         def agree() -> bool:
             image = of.image()
             replicas = {key: state[1] for key, state in image.partitions.items()}
-            return replicas == expected and image.brokers == set(BROKERS) and image == image_of_broker(ports[0])
+            return replicas == expected and image.brokers == set(BROKERS) and image == image_of_broker(port)
 
         report.check(f"{what}: the observer's image equals a broker's Metadata", wait(f"{what} is observed", agree))
 
