@@ -4,6 +4,10 @@
 //!
 //! It keeps nothing on disk: each start fetches the latest snapshot and the log after it.
 
+#[allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "part of a program")]
+#[path = "kraft_server/route.rs"]
+mod route;
+
 use bytes::Bytes;
 use kafka_coordination::kraft::log::{ControlLog, LogIndex, SnapshotReader, encode_log_batch};
 use kafka_coordination::kraft::message::{LogBatch, Node, Request, Response};
@@ -14,8 +18,10 @@ use kafka_coordination::kraft::{QuorumConfig, Replica, ReplicaConfig, ReplicaEff
 use kafka_coordination::metadata::{ImageUpdate, MetadataLoader};
 use kafka_coordination::wire::kraft::{PeerVersions, RequestSender, decode_answer, encode_request};
 use kafka_coordination::{Clock, ErrorCode, SeededRandom, SystemClock};
+use route::{Route, is_rejection, routes};
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::time::Instant;
 
 type BoxError = Box<dyn core::error::Error>;
 
@@ -148,27 +154,33 @@ fn print_update(update: &ImageUpdate) {
 /// Sends a request, reusing the open connection if it is to the same node. An error closes the
 /// connection.
 fn send_request(
-    connection: &mut Option<(Node, TcpStream, PeerVersions)>,
+    connection: &mut Option<(Node, TcpStream, PeerVersions, Route)>,
     to: &Node,
     request: &Request,
     config: &ReplicaConfig,
 ) -> Result<Response, BoxError> {
     let sender = RequestSender { cluster_id: &config.cluster_id, client_id: "observer" };
     let open_connection = connection.take().filter(|(node, ..)| node == to);
-    let (node, mut stream, versions) = if let Some(open_connection) = open_connection {
+    let (node, mut stream, versions, mut route) = if let Some(open_connection) = open_connection {
         open_connection
     } else {
-        let address = (to.host.as_str(), to.port).to_socket_addrs()?.next().ok_or("no address")?;
-        let mut stream = TcpStream::connect_timeout(&address, SOCKET_TIMEOUT)?;
+        let found: Vec<_> = (to.host.as_str(), to.port).to_socket_addrs()?.collect();
+        let mut route = routes(&to.host, to.port, &found).next().ok_or("no address")?;
+        let mut stream = TcpStream::connect_timeout(&route.address, SOCKET_TIMEOUT)?;
         stream.set_read_timeout(Some(SOCKET_TIMEOUT))?;
         let (header_prefix, bytes) =
             encode_request(&Request::ApiVersions, &sender, &PeerVersions::default(), 0)?;
         let (_, versions) = PeerVersions::decode(header_prefix, exchange(&mut stream, &bytes)?)?;
-        (to.clone(), stream, versions)
+        route.works = true;
+        (to.clone(), stream, versions, route)
     };
     let (header_prefix, bytes) = encode_request(request, &sender, &versions, 0)?;
     let response = decode_answer(header_prefix, exchange(&mut stream, &bytes)?, &config.listener)?;
-    *connection = Some((node, stream, versions));
+    if route.keep_after(is_rejection(&response), Instant::now()) {
+        *connection = Some((node, stream, versions, route));
+    } else {
+        eprintln!("{}:{}: {} keeps rejecting requests", to.host, to.port, route.address);
+    }
     Ok(response)
 }
 

@@ -1,5 +1,6 @@
 //! A client of a controller: requests and responses of `kafka-protocol` over TCP.
 
+use crate::route::{Route, routes};
 use crate::{frame, lookup};
 use bytes::BytesMut;
 use kafka_coordination::kraft::format::Address;
@@ -23,6 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Client {
     stream: TcpStream,
+    pub(crate) route: Route,
     correlation_id: i32,
 }
 
@@ -30,9 +32,31 @@ impl Client {
     pub(crate) async fn connect(to: &Address) -> Result<Self, Failure> {
         // The lookup alone can take longer than the timeout.
         let addresses = lookup::resolve(&to.host, to.port).await?;
-        let stream = timeout(TIMEOUT, TcpStream::connect(&*addresses)).await??;
-        stream.set_nodelay(true)?;
-        Ok(Self { stream, correlation_id: 0 })
+        Self::open(routes(&to.host, to.port, &addresses)).await
+    }
+
+    async fn open(routes: impl IntoIterator<Item = Route>) -> Result<Self, Failure> {
+        let (stream, route) = timeout(TIMEOUT, lookup::connect_first(routes)).await??;
+        Ok(Self { stream, route, correlation_id: 0 })
+    }
+
+    /// Sends a request that changes nothing to each address of a node, until a response
+    /// `is_useful`. If none is, returns the first response, or else the last error.
+    pub(crate) async fn query<R: Request>(
+        to: &Address,
+        version: i16,
+        request: &R,
+        is_useful: impl Fn(&R::Response) -> bool,
+    ) -> Result<R::Response, Failure> {
+        let mut fallback = Err("the name has no address".into());
+        for route in routes(&to.host, to.port, &lookup::resolve(&to.host, to.port).await?) {
+            let call = async { Self::open([route]).await?.call(version, request).await };
+            match call.await {
+                Ok(response) if is_useful(&response) => return Ok(response),
+                result => fallback = fallback.or(result),
+            }
+        }
+        fallback
     }
 
     /// Sends a request and waits for its response.
@@ -62,6 +86,7 @@ impl Client {
         if !response.is_empty() {
             return Err("the response has trailing bytes".into());
         }
+        self.route.works = true;
         Ok(body)
     }
 }

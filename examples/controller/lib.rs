@@ -67,6 +67,8 @@ mod peers;
 #[allow(dead_code, reason = "the broker uses more of this module")]
 #[path = "../broker/random.rs"]
 mod random;
+#[path = "../kraft_server/route.rs"]
+mod route;
 mod self_test;
 mod server;
 #[path = "../broker/signals.rs"]

@@ -42,7 +42,8 @@ pub(crate) async fn describe(address: &Address) -> Result<DescribeQuorumResponse
         .with_topic_name(StrBytes::from_static_str(crate::node::METADATA_TOPIC).into())
         .with_partitions(vec![partition]);
     let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-    Client::connect(address).await?.call(DESCRIBE_QUORUM_VERSION, &request).await
+    let leads = |response: &_| self::partition(response).is_some_and(|it| it.error_code == 0);
+    Client::query(address, DESCRIBE_QUORUM_VERSION, &request, leads).await
 }
 
 /// Returns the metadata partition of a `DescribeQuorum` response.

@@ -6,6 +6,7 @@
 use super::connection::{Connection, MAX_REQUEST_BYTES};
 use super::host::{Outcome, Result};
 use super::lookup::look_up;
+use super::route::routes;
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::format::Address;
@@ -107,13 +108,7 @@ enum Attempt<T> {
     Retry(String),
 }
 
-fn connect(node: &Address) -> Result<Connection> {
-    // The lookup alone can take longer than the timeout.
-    let addresses = look_up(node)?;
-    Connection::open(&addresses, Instant::now() + CONNECT_TIMEOUT)
-}
-
-/// Tries the nodes in turn, until one of them takes the request.
+/// Tries each address of each node in turn, until one of them takes the request.
 fn at_leader<T>(
     nodes: &[Address],
     attempt: impl Fn(&mut Connection) -> Result<Attempt<T>>,
@@ -121,15 +116,20 @@ fn at_leader<T>(
     let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
         let mut reasons = Vec::new();
-        for node in nodes {
-            let reason = match connect(node) {
-                Ok(mut connection) => match attempt(&mut connection)? {
-                    Attempt::Done(result) => return Ok(result),
-                    Attempt::Retry(reason) => reason,
-                },
-                Err(error) => error.to_string(),
-            };
-            reasons.push(format!("{}:{}: {reason}", node.host, node.port));
+        for node @ Address { host, port } in nodes {
+            let found =
+                look_up(node).inspect_err(|error| reasons.push(format!("{host}:{port}: {error}")));
+            for route in routes(host, *port, &found.unwrap_or_default()) {
+                let ip = route.address.ip();
+                let reason = match Connection::open([route], Instant::now() + CONNECT_TIMEOUT) {
+                    Ok(mut connection) => match attempt(&mut connection)? {
+                        Attempt::Done(result) => return Ok(result),
+                        Attempt::Retry(reason) => reason,
+                    },
+                    Err(error) => error.to_string(),
+                };
+                reasons.push(format!("{host}:{port}: {reason} (at {ip})"));
+            }
         }
         if Instant::now() > deadline {
             return Err(format!("no node takes the request\n{}", reasons.join("\n")).into());

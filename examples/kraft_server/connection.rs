@@ -2,6 +2,7 @@
 //! A connection has one open request at a time, so its responses keep their order.
 
 use super::host::{LISTENER, Result};
+use super::route::Route;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::message::{Request, Response};
@@ -9,7 +10,7 @@ use kafka_coordination::kraft::voters::ListenerName;
 use kafka_coordination::wire::WireError;
 use kafka_coordination::wire::kraft::{PeerVersions, RequestSender, decode_answer, encode_request};
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 /// A command must fit into a batch, or each node rejects it. So keep this well below
@@ -69,21 +70,20 @@ fn time_left(deadline: Instant) -> io::Result<Duration> {
 pub(crate) struct Connection {
     socket: TcpStream,
     versions: PeerVersions,
+    pub(crate) route: Route,
 }
 
 impl Connection {
     /// Connects to the first of a node's addresses that works, and asks for its versions.
-    pub(crate) fn open(addresses: &[SocketAddr], deadline: Instant) -> Result<Self> {
-        let mut socket = Err(io::ErrorKind::AddrNotAvailable.into());
-        for address in addresses {
-            socket = socket.or_else(|_| TcpStream::connect_timeout(address, time_left(deadline)?));
-        }
-        let mut connection = Self { socket: socket?, versions: PeerVersions::default() };
+    pub(crate) fn open(routes: impl IntoIterator<Item = Route>, deadline: Instant) -> Result<Self> {
+        let (socket, route) = connect(routes, deadline)?;
+        let mut connection = Self { socket, versions: PeerVersions::default(), route };
         connection.socket.set_nodelay(true)?;
         let (preamble, frame) =
             encode_request(&Request::ApiVersions, &sender(""), &connection.versions, 0)?;
         let response = connection.exchange(&frame, deadline)?;
         (_, connection.versions) = PeerVersions::decode(preamble, response)?;
+        connection.route.works = true;
         Ok(connection)
     }
 
@@ -111,6 +111,22 @@ impl Connection {
         let response = self.exchange(&frame, deadline)?;
         Ok(decode_answer(preamble, response, &ListenerName::new(LISTENER))?)
     }
+}
+
+fn connect(
+    routes: impl IntoIterator<Item = Route>,
+    deadline: Instant,
+) -> io::Result<(TcpStream, Route)> {
+    let mut last_error = io::ErrorKind::AddrNotAvailable.into();
+    for route in routes {
+        match TcpStream::connect_timeout(&route.address, time_left(deadline)?) {
+            Ok(socket) => return Ok((socket, route)),
+            // The next address would have no time, and would go last without having been tried.
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
 }
 
 const fn sender(cluster_id: &str) -> RequestSender<'_> {

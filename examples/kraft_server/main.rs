@@ -19,6 +19,7 @@ mod describe;
 mod files;
 mod host;
 mod lookup;
+mod route;
 mod server;
 mod state_machine;
 

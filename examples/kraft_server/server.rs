@@ -6,6 +6,7 @@ use super::connection::{Connection, MAX_REQUEST_BYTES, Until};
 use super::describe;
 use super::host::{Disk, Host, LISTENER, Outcome, Output, Result};
 use super::lookup::{Resolver, look_up};
+use super::route::{is_rejection, routes};
 use bytes::Bytes;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::message::{Node, Request, Response};
@@ -37,7 +38,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) enum Event {
     /// The frame of a request, and where to send that of its response.
     Request(Bytes, Sender<Bytes>),
-    /// The response to an outbound request, and its connection unless that has failed.
+    /// The response to an outbound request, and its connection unless that is closed.
     Response(Correlation, Response, Option<(Address, Connection)>),
 }
 
@@ -227,10 +228,11 @@ impl<D: Disk> Server<D> {
                 // After a slow lookup the response comes too late, but the retry has a connection.
                 let addresses = resolver.resolve(&to, timeout)?;
                 let deadline = Instant::now() + timeout;
-                (Connection::open(&addresses, deadline)?, deadline)
+                (Connection::open(routes(&to.host, to.port, &addresses), deadline)?, deadline)
             };
             let response = connection.call(&cluster_id, &request, deadline)?;
-            Ok(Event::Response(correlation, response, Some((to, connection))))
+            let is_kept = connection.route.keep_after(is_rejection(&response), Instant::now());
+            Ok(Event::Response(correlation, response, is_kept.then_some((to, connection))))
         };
         thread::Builder::new().spawn(move || {
             let event = call().unwrap_or_else(|error| {
@@ -244,12 +246,7 @@ impl<D: Disk> Server<D> {
 }
 
 fn is_successful_fetch(response: &Response) -> bool {
-    let error = match response {
-        Response::Fetch(answer) => answer.partition.as_ref().map(|it| it.error),
-        Response::FetchSnapshot(answer) => answer.partition.as_ref().map(|it| it.error),
-        _ => None,
-    };
-    error == Some(ErrorCode::None)
+    matches!(response, Response::Fetch(_) | Response::FetchSnapshot(_)) && !is_rejection(response)
 }
 
 /// How many connections, and how many spare ones, the limit on open files allows. A node exits if it

@@ -23,6 +23,9 @@ mod files;
 #[path = "../../examples/kraft_server/lookup.rs"]
 mod lookup;
 #[cfg(feature = "wire")]
+#[path = "../../examples/kraft_server/route.rs"]
+mod route;
+#[cfg(feature = "wire")]
 #[allow(dead_code, reason = "only the program calls `run`")]
 #[path = "../../examples/kraft_server/server.rs"]
 mod server;
@@ -32,6 +35,10 @@ mod server;
 mod on_files;
 #[cfg(feature = "wire")]
 mod on_sockets;
+#[cfg(feature = "wire")]
+mod routes;
+#[cfg(feature = "wire")]
+mod several_addresses;
 #[cfg(feature = "wire")]
 mod slow_lookups;
 #[cfg(feature = "wire")]

@@ -4,6 +4,7 @@
 use super::address_limits::{AddressLimits, AddressQuotas};
 use super::admission::Admission;
 use super::reconfiguration::Replaceable;
+use super::route::Route;
 use super::sasl::{Login, SaslServer};
 use super::tls::{TlsClient, TlsServer};
 use super::{Stream, lookup};
@@ -17,7 +18,6 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::{fs, io};
-use tokio::net::TcpStream;
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
@@ -113,13 +113,11 @@ impl Connector {
     }
 
     /// Connects, and completes the handshake of TLS. SASL is up to the caller.
-    pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<Stream> {
-        let addresses = lookup::resolve(host, port).await?;
-        let socket = TcpStream::connect(&*addresses).await?;
-        socket.set_nodelay(true)?;
+    pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<(Stream, Route)> {
+        let (socket, route) = lookup::connect(host, port).await?;
         match &self.tls {
-            Some(tls) => tls.get().connect(host, socket).await,
-            None => Ok(Stream::Plaintext(socket)),
+            Some(tls) => Ok((tls.get().connect(host, socket).await?, route)),
+            None => Ok((Stream::Plaintext(socket), route)),
         }
     }
 }

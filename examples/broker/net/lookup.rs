@@ -4,11 +4,13 @@
 //! may take. So it outlives its request, and the retry takes it over. Each name has one at a time.
 //! No address is cached beyond that retry, since that of a pod changes.
 
+use super::route::{Route, routes};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{io, thread};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -23,6 +25,25 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_NAMES: usize = 512;
 
 static RESOLVER: Resolver = Resolver::new();
+
+/// Looks a host up, and connects to the first of its addresses that accepts.
+pub(crate) async fn connect(host: &str, port: u16) -> io::Result<(TcpStream, Route)> {
+    connect_first(routes(host, port, &resolve(host, port).await?)).await
+}
+
+/// Connects by the first of these routes that accepts.
+pub(crate) async fn connect_first(
+    routes: impl IntoIterator<Item = Route>,
+) -> io::Result<(TcpStream, Route)> {
+    let mut last_error = io::ErrorKind::AddrNotAvailable.into();
+    for route in routes {
+        match TcpStream::connect(route.address).await {
+            Ok(socket) => return socket.set_nodelay(true).map(|()| (socket, route)),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
+}
 
 /// The addresses of a host. If the call is cancelled, the next one continues its lookup.
 pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
@@ -129,7 +150,7 @@ impl Drop for Wait<'_> {
 fn look_up(name: &str) -> io::Result<Vec<SocketAddr>> {
     #[cfg(test)]
     if let Some(supplied) = tests::supplied(name) {
-        return supplied().map(|ip| vec![(ip, 0).into()]);
+        return supplied();
     }
     Ok((name, 0).to_socket_addrs()?.collect())
 }
@@ -141,20 +162,19 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use std::net::Ipv4Addr;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU8, Ordering};
     use std::sync::mpsc::{Sender, channel};
     use tokio::time::{sleep, timeout};
 
-    type LookUp = Arc<dyn Fn() -> io::Result<IpAddr> + Send + Sync>;
+    type LookUp = Arc<dyn Fn() -> io::Result<Vec<SocketAddr>> + Send + Sync>;
 
     static SUPPLIED: Mutex<BTreeMap<String, LookUp>> = Mutex::new(BTreeMap::new());
 
     /// From now on, this function replaces the system for this name.
     pub(crate) fn supply(
         name: &str,
-        look_up: impl Fn() -> io::Result<IpAddr> + Send + Sync + 'static,
+        look_up: impl Fn() -> io::Result<Vec<SocketAddr>> + Send + Sync + 'static,
     ) {
         lock(&SUPPLIED).insert(name.to_owned(), Arc::new(look_up));
     }
@@ -163,7 +183,18 @@ pub(crate) mod tests {
     pub(crate) fn supply_slowly(name: &str) {
         supply(name, || {
             thread::sleep(Duration::from_secs(5));
-            Ok(Ipv4Addr::LOCALHOST.into())
+            Ok(vec![address(1)])
+        });
+    }
+
+    /// Each lookup finds 127.0.0.n for each n of `wrong`, in a rotating order, and then 127.0.0.1.
+    #[cfg(not(target_os = "macos"))]
+    pub(crate) fn supply_rotating(name: &str, wrong: &[u8]) {
+        let wrong = Mutex::new(wrong.to_vec());
+        supply(name, move || {
+            let mut wrong = lock(&wrong);
+            wrong.rotate_left(1);
+            Ok(wrong.iter().copied().chain([1]).map(address).collect())
         });
     }
 
@@ -178,7 +209,7 @@ pub(crate) mod tests {
         supply(name, move || {
             let number = count.fetch_add(1, Ordering::Relaxed);
             let _is_released = lock(&held).recv();
-            Ok(address(number).ip())
+            Ok(vec![address(number)])
         });
         sender
     }

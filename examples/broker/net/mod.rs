@@ -14,6 +14,8 @@ mod listeners;
 pub(crate) mod lookup;
 pub(crate) mod memory_pool;
 mod reconfiguration;
+#[path = "../../kraft_server/route.rs"]
+pub(crate) mod route;
 pub(crate) mod sasl;
 pub(crate) mod server;
 mod stream;

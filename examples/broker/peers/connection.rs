@@ -1,6 +1,7 @@
 //! A connection to another broker or to a controller.
 
 use super::login;
+use crate::net::route::Route;
 use crate::net::{Connector, Stream, frame};
 use crate::topics::Node;
 use bytes::Bytes;
@@ -32,6 +33,7 @@ pub(crate) struct PeerConnection {
 pub(super) struct OpenConnection {
     address: (String, u16),
     stream: Stream,
+    pub(super) route: Route,
     /// When the connection is replaced, because its SASL session will expire.
     reconnect_at: Option<Instant>,
     /// Encodes requests in the versions that the peer supports, also if the peer is a broker.
@@ -110,9 +112,11 @@ impl OpenConnection {
         client_id: &str,
         connector: &Connector,
     ) -> io::Result<Self> {
+        let (stream, route) = connector.connect(host, port).await?;
         let mut open = Self {
             address: (host.to_owned(), port),
-            stream: connector.connect(host, port).await?,
+            stream,
+            route,
             reconnect_at: None,
             encoder: ControllerConnection::new(client_id),
             raft_versions: PeerVersions::default(),
@@ -124,6 +128,7 @@ impl OpenConnection {
         if let Some(login) = &connector.login {
             open.reconnect_at = login::authenticate(&mut open, login).await?;
         }
+        open.route.works = true;
         Ok(open)
     }
 

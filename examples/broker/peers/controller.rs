@@ -25,7 +25,7 @@ use std::io;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{self, watch};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
@@ -212,10 +212,10 @@ impl Controller {
                 // The quorum elects a new leader long before a request to a hung controller times
                 // out.
                 let sent = tokio::select! {
-                    sent = self.send(&mut connection, &leader, &encode) => sent,
+                    sent = self.send(&mut connection, &leader, &encode, &check) => sent,
                     _ = self.leader_other_than(Some(&leader)) => continue,
                 };
-                match sent.map(&check) {
+                match sent {
                     Ok(Err(ErrorCode::NotController)) => {}
                     Ok(result) => return result,
                     Err(error) if error.kind() == io::ErrorKind::Unsupported => {
@@ -229,18 +229,21 @@ impl Controller {
         timeout(time_limit, attempts).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
     }
 
-    async fn send<T>(
+    async fn send<T, U>(
         &self,
         connection: &mut PeerConnection,
         to: &Node,
         encode: impl Fn(&mut ControllerConnection) -> Result<Call<T>, WireError>,
-    ) -> io::Result<T> {
+        check: impl Fn(T) -> Result<U, ErrorCode>,
+    ) -> io::Result<Result<U, ErrorCode>> {
         let mut open = connection.checkout((to.host.as_str(), to.port), REQUEST_TIMEOUT).await?;
         let call = encode(&mut open.encoder);
-        let response = timeout(REQUEST_TIMEOUT, open.send(call)).await??;
+        let result = check(timeout(REQUEST_TIMEOUT, open.send(call)).await??);
         *lock(&self.versions) = Some(open.encoder.clone());
-        connection.checkin(open);
-        Ok(response)
+        if open.route.keep_after(matches!(result, Err(ErrorCode::NotController)), Instant::now()) {
+            connection.checkin(open);
+        }
+        Ok(result)
     }
 
     async fn leader_other_than(&self, known_leader: Option<&Node>) -> Node {

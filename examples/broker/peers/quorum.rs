@@ -2,6 +2,7 @@
 
 use super::connection::{PeerConnection, wire_error};
 use crate::internal::METADATA_TOPIC;
+use crate::net::route::is_rejection;
 use kafka_coordination::kraft::ReplicaConfig;
 use kafka_coordination::kraft::message::{Node, Request, Response};
 use kafka_coordination::wire::kraft::{RequestSender, decode_answer, encode_request};
@@ -9,7 +10,7 @@ use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData
 use kafka_protocol::messages::{BrokerRegistrationRequest, DescribeQuorumRequest};
 use kafka_protocol::protocol::StrBytes;
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 /// Sends the requests of a `kraft::Replica`.
@@ -55,6 +56,7 @@ impl QuorumConnection {
         let mut open =
             self.connection.checkout((to.host.as_str(), to.port), request_timeout).await?;
         if open.encoder.version::<BrokerRegistrationRequest>(0..=i16::MAX).is_err() {
+            open.route.works = false;
             return Err(io::Error::other("this is not the listener of a controller"));
         }
         let sender = RequestSender { cluster_id: &config.cluster_id, client_id: &self.client_id };
@@ -64,7 +66,9 @@ impl QuorumConnection {
                 .map_err(wire_error)?;
         let response = timeout(request_timeout, open.exchange(&bytes)).await??;
         let response = decode_answer(sent, response, &config.listener).map_err(wire_error)?;
-        self.connection.checkin(open);
+        if open.route.keep_after(is_rejection(&response), Instant::now()) {
+            self.connection.checkin(open);
+        }
         Ok(response)
     }
 }

@@ -93,7 +93,7 @@ async fn check_once(nodes: &[Address], histories: &[WriterHistory]) -> Result<us
 /// Sends `DescribeCluster` to a controller, which returns the voters and the leader.
 pub(crate) async fn describe_cluster(node: &Address) -> Result<DescribeClusterResponse, Failure> {
     let request = DescribeClusterRequest::default().with_endpoint_type(CONTROLLER_ENDPOINT_TYPE);
-    Client::connect(node).await?.call(DESCRIBE_CLUSTER_VERSION, &request).await
+    Client::query(node, DESCRIBE_CLUSTER_VERSION, &request, |it| *it.controller_id >= 0).await
 }
 
 /// Returns the leader's id and address, from the first node that knows them.

@@ -129,7 +129,11 @@ async fn append(
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     match partitions.next().map(|partition| partition.error_code) {
         Some(0) => Ok(()),
-        code => Err(format!("not appended: {code:?}").into()),
+        code => {
+            // The leader may be at another address of this name.
+            client.route.works = false;
+            Err(format!("not appended: {code:?}").into())
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use crate::frame;
 use crate::lookup;
 use crate::node::Input;
 use crate::print_line;
+use crate::route::{Route, is_rejection};
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::Correlation;
@@ -73,6 +74,7 @@ struct Connection {
 /// A connection that is open.
 struct OpenConnection {
     stream: TcpStream,
+    route: Route,
     versions: PeerVersions,
     correlation_id: i32,
 }
@@ -83,8 +85,9 @@ impl Connection {
         // A request in progress owns the connection, so cancelling the request closes it.
         let open = self.open.take();
         match timeout(self.context.timeout, self.try_call(open, request)).await {
-            Ok(Ok((open, response))) => {
-                self.open = Some(open);
+            Ok(Ok((mut open, response))) => {
+                let is_kept = open.route.keep_after(is_rejection(&response), Instant::now().into());
+                self.open = is_kept.then_some(open);
                 self.report_error(top_level_error(&response).map(|error| error.name().to_owned()));
                 response
             }
@@ -133,11 +136,9 @@ impl Connection {
     async fn connect(&mut self) -> Result<OpenConnection, Failure> {
         sleep_until(self.next_attempt).await;
         self.next_attempt = Instant::now() + RECONNECT_BACKOFF;
-        let addresses = lookup::resolve(&self.peer.host, self.peer.port).await?;
-        let stream = TcpStream::connect(&*addresses).await?;
-        stream.set_nodelay(true)?;
+        let (stream, route) = lookup::connect(&self.peer.host, self.peer.port).await?;
         let mut open =
-            OpenConnection { stream, versions: PeerVersions::default(), correlation_id: 0 };
+            OpenConnection { stream, route, versions: PeerVersions::default(), correlation_id: 0 };
         // A peer that does not support this `ApiVersions` version returns the version to retry with
         // (KIP-35).
         for _ in 0..2 {
@@ -146,6 +147,7 @@ impl Connection {
             let response = open.exchange(&bytes).await?;
             let (error, versions) = PeerVersions::decode(request_header, response)?;
             open.versions = versions;
+            open.route.works = error.is_none();
             match error {
                 ErrorCode::None => return Ok(open),
                 ErrorCode::UnsupportedVersion => {}

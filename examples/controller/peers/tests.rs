@@ -2,6 +2,9 @@
 
 #[path = "../../../tests/support/events.rs"]
 mod events;
+// On macOS, loopback has only one address.
+#[cfg(not(target_os = "macos"))]
+mod several_addresses;
 
 use crate::args::Args;
 use crate::load::writer::LoadRun;
@@ -12,12 +15,33 @@ use crate::server;
 use crate::watchdog::Watchdog;
 use kafka_coordination::kraft::format::Address;
 use std::io;
+use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
+
+/// Starts a node in a new directory under `parent`. Awaiting the result stops it.
+fn start(
+    id: i32,
+    parent: &Path,
+    args: Args,
+    listener: TcpListener,
+) -> impl Future<Output = ()> + use<> {
+    let data_dir = Some(parent.join(id.to_string()));
+    let args = Args { id: Some(id), data_dir, cluster_id: Some("cluster".into()), ..args };
+    let (inputs, receiver) = mpsc::channel(16);
+    let address = listener.local_addr().unwrap();
+    let node = Node::start(&args, address, inputs.clone(), Watchdog::spawn()).unwrap();
+    tokio::spawn(server::run(listener, 100, inputs.clone()));
+    let node = spawn_blocking(move || node.run(receiver));
+    async move {
+        inputs.send(Input::ShutDown).await.unwrap();
+        node.await.unwrap().unwrap();
+    }
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quorum_commits_with_lookups_of_five_seconds() {
@@ -32,19 +56,9 @@ async fn a_quorum_commits_with_lookups_of_five_seconds() {
     }
     let (mut nodes, mut addresses) = (Vec::new(), Vec::<Address>::new());
     for (id, listener) in listeners {
-        let args = Args {
-            id: Some(id),
-            data_dir: Some(parent.join(id.to_string())),
-            cluster_id: Some("cluster".into()),
-            voters: voters.join(",").parse().unwrap(),
-            ..Args::default()
-        };
-        let (inputs, receiver) = mpsc::channel(16);
-        let address = listener.local_addr().unwrap();
-        let node = Node::start(&args, address, inputs.clone(), Watchdog::spawn()).unwrap();
-        tokio::spawn(server::run(listener, 100, inputs.clone()));
-        nodes.push((inputs, spawn_blocking(move || node.run(receiver))));
-        addresses.push(address.to_string().parse().unwrap());
+        let args = Args { voters: voters.join(",").parse().unwrap(), ..Args::default() };
+        addresses.push(listener.local_addr().unwrap().to_string().parse().unwrap());
+        nodes.push(start(id, &parent, args, listener));
     }
     // The client too has to look the leader up.
     let load = LoadRun::start(addresses, 0, 1);
@@ -54,9 +68,8 @@ async fn a_quorum_commits_with_lookups_of_five_seconds() {
     }
     let acknowledged = load.acknowledged();
     load.stop().await;
-    for (inputs, node) in nodes {
-        inputs.send(Input::ShutDown).await.unwrap();
-        node.await.unwrap().unwrap();
+    for stop in nodes {
+        stop.await;
     }
     std::fs::remove_dir_all(parent).unwrap();
     assert!(acknowledged > 0);

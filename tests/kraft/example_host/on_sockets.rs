@@ -1,6 +1,7 @@
 //! The example's connections, with peers that are silent, slow or wrong.
 
 use super::connection::Connection;
+use super::route::routes;
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
@@ -17,7 +18,9 @@ fn failure(timeout: Duration, peer: fn(&TcpStream)) -> Box<dyn std::error::Error
         socket.read_to_end(&mut Vec::new())
     });
     let start = Instant::now();
-    let error = Connection::open(&[address], start + timeout).err().unwrap();
+    let error = Connection::open(routes("127.0.0.1", address.port(), &[address]), start + timeout)
+        .err()
+        .unwrap();
     assert!(start.elapsed() < timeout + Duration::from_secs(10), "{error}");
     error
 }

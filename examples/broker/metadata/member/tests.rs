@@ -3,6 +3,9 @@
 mod access_configs;
 mod lost_metadata;
 mod reconfiguration;
+// On macOS, loopback has only one address.
+#[cfg(not(target_os = "macos"))]
+mod several_addresses;
 
 use super::*;
 use crate::args::Args;

@@ -1,0 +1,112 @@
+//! The example's nodes and its client, behind a name of whose addresses only one is the leader's.
+
+#[allow(dead_code, clippy::duplicate_mod, reason = "this copy calls the `lookup` below")]
+#[path = "../../../examples/kraft_server/client.rs"]
+mod client;
+#[path = "../../support/silent.rs"]
+mod silent;
+
+use super::example::simulation::SETTINGS;
+use super::example::simulation::disk::MemoryDisk;
+use super::host::{self, Disk, Host, Result, bootstrap, format, voter_node};
+use super::lookup::Resolver;
+use super::server::{Server, accept};
+use super::{connection, route};
+use kafka_coordination::kraft::format::Address;
+use kafka_coordination::kraft::voters::VoterSet;
+use kafka_coordination::{Clock, SeededRandom, SystemClock};
+use std::net::{SocketAddr, TcpListener};
+use std::sync::mpsc::{self, Receiver};
+use std::thread;
+use std::time::Duration;
+
+mod lookup {
+    use super::{Address, SocketAddr};
+    use std::collections::BTreeMap;
+    use std::io;
+    use std::sync::Mutex;
+
+    static NAMES: Mutex<BTreeMap<&str, Vec<SocketAddr>>> = Mutex::new(BTreeMap::new());
+
+    pub(super) fn supply(name: &'static str, addresses: &[SocketAddr]) {
+        NAMES.lock().unwrap().insert(name, addresses.into());
+    }
+
+    /// Each lookup swaps the first two of three addresses, so the last never comes first.
+    pub(super) fn look_up(name: &Address) -> io::Result<Vec<SocketAddr>> {
+        let mut names = NAMES.lock().unwrap();
+        let addresses = names.get_mut(&*name.host).ok_or(io::ErrorKind::NotFound)?;
+        if addresses.len() == 3 {
+            addresses.swap(0, 1);
+        }
+        Ok(addresses.clone())
+    }
+}
+
+const LEADER_ID: i32 = 1;
+
+/// The only voter, or an observer. It stops when this is dropped.
+struct Node {
+    address: SocketAddr,
+    /// The end of its log after each turn.
+    end_offsets: Receiver<i64>,
+}
+
+impl Node {
+    /// All nodes have one name, which is also their bootstrap server.
+    fn start(id: i32, name: &str) -> Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let (address, name) = (listener.local_addr()?, Address { host: name.into(), port: 1 });
+        let (sender, end_offsets) = mpsc::channel();
+        thread::spawn(move || -> Result<()> {
+            let (mut disk, clock) = (MemoryDisk::new(0), SystemClock::new());
+            let mut random = SeededRandom::new(id.try_into()?);
+            let node = format(&mut disk, ("c", id), name.clone(), &mut random)?;
+            if id == LEADER_ID {
+                bootstrap(&mut disk, VoterSet::new([voter_node(&node)]), clock.timestamp())?;
+            }
+            let host = Host::start(SETTINGS, &[name], disk.clone(), random, &clock)?;
+            let (events, inbox) = mpsc::sync_channel(1);
+            let resolver = Resolver::new(Box::new(lookup::look_up));
+            let mut server = Server::new(host, clock, events.clone(), resolver);
+            thread::spawn(move || accept(&listener, (100, 0), events));
+            loop {
+                server.turn(&inbox)?;
+                sender.send(disk.synced_end_offset()?)?;
+            }
+        });
+        Ok(Self { address, end_offsets })
+    }
+
+    fn joins(&self) -> bool {
+        (0..450).any(|_| {
+            thread::sleep(Duration::from_millis(100));
+            self.end_offsets.try_iter().any(|offset| offset > 0)
+        })
+    }
+}
+
+#[test]
+fn a_node_and_a_client_pass_a_silent_address_and_one_that_never_responds() -> Result<()> {
+    let (silent, hung) = (silent::bind("127.0.0.1:0"), TcpListener::bind("127.0.0.1:0")?);
+    let leader = Node::start(LEADER_ID, "silent.test")?;
+    for name in ["silent.test", "silent-for-client.test"] {
+        lookup::supply(name, &[silent.local_addr()?, hung.local_addr()?, leader.address]);
+    }
+    let node = Node::start(2, "silent.test")?;
+    let voters = client::describe(&["silent-for-client.test:1".parse()?]);
+    assert!(node.joins());
+    assert!(voters?.starts_with(b"leader 1\n"));
+    Ok(())
+}
+
+#[test]
+fn a_node_leaves_its_own_address_and_a_client_passes_it() -> Result<()> {
+    let (leader, node) = (Node::start(LEADER_ID, "all.test")?, Node::start(2, "all.test")?);
+    for name in ["all.test", "all-for-client.test"] {
+        lookup::supply(name, &[node.address, leader.address]);
+    }
+    assert!(node.joins());
+    assert_eq!(client::send(&["all-for-client.test:1".parse()?], b"create a")?, "created");
+    Ok(())
+}
