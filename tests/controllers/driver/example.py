@@ -6,6 +6,7 @@ import signal
 import subprocess
 import time
 
+import kafka_version
 from identity import LISTENER
 from node import Node, NodeStatus
 from process import Died, Process
@@ -33,6 +34,9 @@ class ExampleController(Node):
         self._program = program
         self._command = [program, "--id", self.id, "--data-dir", self.data, "--listener", LISTENER]
         self._command += [contact.flag, contact.value, "--snapshot-records", snapshot_records, *self.flags]
+        if not kafka_version.at_least(4, 0):
+            # Without pre-votes each fetch timeout deposes the leader, so it waits as long as Kafka's followers do.
+            self._command += ["--fetch-timeout", "3000"]
 
     def format(self, initial=()):
         """Without `initial` or static voters, it is formatted as a node that joins later."""
