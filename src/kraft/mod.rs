@@ -124,8 +124,8 @@
 //!
 //! A replica also warns, without `host_must`, of what only an operator can repair: two leaders of
 //! one epoch, a voter that has lost its records, a second node with the leader's id, a peer with
-//! another cluster id, and a node that fails to become a voter. `docs/modules/kraft-operations.md`
-//! explains each.
+//! another cluster id, a peer that keeps rejecting requests, a voter whose new address is silent,
+//! and a node that fails to become a voter. `docs/modules/kraft-operations.md` explains each.
 //!
 //! # From formatting to the first start
 //!

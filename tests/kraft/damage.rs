@@ -1,12 +1,14 @@
 //! Damage that only an operator can repair: a second leader of an epoch, lost disks, duplicate node
 //! ids and other cluster ids. `tests/simulation` checks that a healthy quorum gets no such warning.
 
+use crate::administration::leader;
 use crate::events::events;
 use crate::follower::{batch, diverging, fetched_records};
 use crate::host::{Host, config, empty_fetch_response, endpoints, header, key, static_storage};
 use crate::host::{storage, voter};
 use crate::peers::{fetch_request, fetch_response, led_by, peer_response};
 use crate::random::ZeroRandom;
+use crate::replica_changes::remove_voter;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::{Candidate, Follower, Leader, Prospective};
@@ -23,19 +25,29 @@ pub(crate) const EMPTIED_VOTER: &str = "a voter that had records fetches from of
 const DUPLICATE_ID: &str = "a second node has the id of this leader";
 const OTHER_CLUSTER: &str = "a peer has another cluster id";
 const NO_VOTER: &str = "this node has caught up but is still no voter";
+pub(crate) const SILENT_ADDRESS: &str = "a voter does not respond at its new address";
+pub(crate) const REJECTIONS: &str = "a peer keeps rejecting";
 
 const SNAPSHOT: OffsetAndEpoch = OffsetAndEpoch::new(50, 5);
 
 /// The kinds of damage of which `run` warns, in order.
 pub(crate) fn damage(run: impl FnOnce()) -> Vec<&'static str> {
-    let kinds = [SECOND_LEADER, EMPTIED_VOTER, DUPLICATE_ID, OTHER_CLUSTER, NO_VOTER];
+    let kinds = [
+        SECOND_LEADER,
+        EMPTIED_VOTER,
+        DUPLICATE_ID,
+        OTHER_CLUSTER,
+        NO_VOTER,
+        SILENT_ADDRESS,
+        REJECTIONS,
+    ];
     let kind = |event: &String| kinds.into_iter().find(|kind| event.contains(kind));
     events(run).iter().filter_map(kind).collect()
 }
 
 /// The only warning of `run`.
 #[track_caller]
-fn warning(run: impl FnOnce()) -> String {
+pub(crate) fn warning(run: impl FnOnce()) -> String {
     let mut warnings = events(run);
     warnings.retain(|event| event.starts_with("WARN"));
     assert!(warnings.len() == 1 && !warnings[0].contains("host_must"), "{warnings:?}");
@@ -243,6 +255,14 @@ fn a_leader_warns_of_a_second_node_with_its_id() {
         assert!(logged.contains(DUPLICATE_ID), "{logged}");
         assert!(logged.ends_with(&on_another_disk(1).to_string()), "{logged}");
     }
+}
+
+#[test]
+fn the_early_removal_of_a_replaced_disk_is_named_as_a_cause_of_a_duplicate_id() {
+    let mut host = leader();
+    host.serve_fetch(&fetch_from_0(on_another_disk(2)));
+    let logged = warning(|| _ = remove_voter(&mut host, 2));
+    assert!(logged.contains("one node id") && logged.contains("disk was replaced"), "{logged}");
 }
 
 #[test]

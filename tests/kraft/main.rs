@@ -4,7 +4,7 @@
 //! | Subject | Modules |
 //! |---|---|
 //! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `follower`, `leader_search`, `peer_requests`, `snapshots`, `state_machine`, `invalid_messages`, `epoch_limit`, `stale_results`, `stalls`, `auto_join_and_update`, `zero_timeouts`, `monitoring` |
-//! | a host that leaves out a call, or makes a wrong one; a peer that responds with any error; a damaged quorum | `mistakes`, `wrong_calls`, `peer_errors`, `damage` |
+//! | a host that leaves out a call, or makes a wrong one; a peer that responds with any error; a damaged quorum | `mistakes`, `wrong_calls`, `peer_errors`, `damage`, `lasting_failures` |
 //! | the calls that spare a host its own code; the example host through crashes | `recovery`, `requests`, `example_host` |
 //! | one leader | `leadership`, `appends`, `fetches`, `administration`, `replica_changes`, `resignation` |
 //! | several replicas, one of which is being removed | `removed_voters` |
@@ -51,6 +51,7 @@ mod fetches;
 mod follower;
 mod format;
 mod invalid_messages;
+mod lasting_failures;
 mod leader_invariants;
 mod leader_search;
 mod leader_state;

@@ -13,7 +13,7 @@ use kafka_coordination::kraft::{
 };
 use kafka_coordination::{ErrorCode, RequestId};
 
-fn remove_voter(host: &mut Host, id: i32) -> RequestId {
+pub(crate) fn remove_voter(host: &mut Host, id: i32) -> RequestId {
     let (request, remove) = (host.request_id(), RemoveVoter { cluster_id: None, voter: key(id) });
     host.replica.handle_remove_voter(request, &remove, &mut ZeroRandom, host.now);
     host.execute_effects();

@@ -4,14 +4,14 @@
 use crate::cluster::Cluster;
 use crate::disk::Snapshot;
 use crate::event::Event;
-use crate::node::{PendingRequest, endpoints};
+use crate::node::PendingRequest;
 use crate::scenario_config::VoterSource;
 use bytes::Bytes;
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::UpgradeMode;
 use kafka_coordination::kraft::log::{ControlRecord, OffsetAndEpoch};
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter};
-use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey};
+use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey, VoterNode};
 
 /// A voter change request of the admin client.
 pub(crate) enum VoterChange {
@@ -91,10 +91,10 @@ impl Cluster {
         let id = RequestId(self.next_request);
         self.next_request += 1;
         let added = match change {
-            VoterChange::Add(other) => Some((self.nodes[*other].key(), *other)),
+            VoterChange::Add(other) => self.nodes[*other].config.quorum.local_node(),
             VoterChange::Remove(_) => None,
         };
-        let (now, listeners) = (self.now, self.scenario_config.listeners);
+        let now = self.now;
         let node = &mut self.nodes[index];
         let clock = node.clock(now);
         node.pending_requests
@@ -106,11 +106,11 @@ impl Cluster {
                 replica.handle_remove_voter(id, &remove, &mut node.random, clock);
                 *voter
             }
-            (VoterChange::Add(_), Some((voter, other))) => {
+            (VoterChange::Add(_), Some(VoterNode { key: voter, endpoints, .. })) => {
                 let add = AddVoter {
                     cluster_id: None,
                     voter,
-                    endpoints: endpoints(other, listeners),
+                    endpoints,
                     acknowledge: Acknowledge::Committed,
                 };
                 replica.handle_add_voter(id, &add, &mut node.random, clock);
@@ -118,7 +118,7 @@ impl Cluster {
             }
             (VoterChange::Add(_), None) => return Ok(()),
         };
-        let action = if added.is_some() { "added" } else { "removed" };
+        let action = if matches!(change, VoterChange::Add(_)) { "added" } else { "removed" };
         self.trace_event(|_| format!("change  at {index}: {voter} is to be {action}"));
         self.execute_effects(index)
     }

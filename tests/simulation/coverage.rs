@@ -169,6 +169,20 @@ const START_CASES: [StartCase; 7] = [
     StartCase::NoLeaderOrVote,
 ];
 
+/// What a leader does for a peer, apart from replication.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum LeaderCase {
+    /// It accepts an `UpdateRaftVoter` at once.
+    UpdateWithoutProbe,
+    /// It accepts the `UpdateRaftVoter` of a voter that has moved, after a probe.
+    UpdateAfterProbe,
+    /// It reports a missing snapshot with a top-level error, as Kafka does.
+    KafkaLacksSnapshot,
+}
+
+const LEADER_CASES: [LeaderCase; 3] =
+    [LeaderCase::UpdateWithoutProbe, LeaderCase::UpdateAfterProbe, LeaderCase::KafkaLacksSnapshot];
+
 /// A coverage point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum CoveragePoint {
@@ -176,6 +190,7 @@ enum CoveragePoint {
     ObserverTransition(Transition),
     Message(MessageCase),
     Start(StartCase),
+    Leader(LeaderCase),
 }
 
 impl fmt::Display for CoveragePoint {
@@ -185,6 +200,7 @@ impl fmt::Display for CoveragePoint {
             Self::ObserverTransition(transition) => write!(f, "observer: {transition}"),
             Self::Message(case) => write!(f, "message: {case:?}"),
             Self::Start(case) => write!(f, "start: {case:?}"),
+            Self::Leader(case) => write!(f, "leader: {case:?}"),
         }
     }
 }
@@ -207,6 +223,14 @@ impl Coverage {
 
     pub(crate) fn start(&mut self, case: StartCase) {
         self.count(CoveragePoint::Start(case), 1);
+    }
+
+    pub(crate) fn leader(&mut self, case: LeaderCase) {
+        self.count(CoveragePoint::Leader(case), 1);
+    }
+
+    pub(crate) fn has_reached(&self, case: LeaderCase) -> bool {
+        self.hits(CoveragePoint::Leader(case)) > 0
     }
 
     fn count(&mut self, point: CoveragePoint, times: u64) {
@@ -252,7 +276,10 @@ fn all_points() -> impl Iterator<Item = CoveragePoint> {
         cases.map(move |effect| MessageCase::MessageEffect(kind, effect))
     });
     let cases = MESSAGE_CASES.into_iter().chain(effects).map(CoveragePoint::Message);
-    transitions.chain(cases).chain(START_CASES.map(CoveragePoint::Start))
+    transitions
+        .chain(cases)
+        .chain(START_CASES.map(CoveragePoint::Start))
+        .chain(LEADER_CASES.map(CoveragePoint::Leader))
 }
 
 /// The coverage points that random runs of correct clusters do not hit. Scripted scenarios do.

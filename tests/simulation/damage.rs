@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::lasting_faults::{FaultKind, NodeFault};
-use crate::node::key;
+use crate::node::{FIRST_PORT, key};
 use crate::transitions;
 
 impl Cluster {
@@ -13,6 +13,13 @@ impl Cluster {
             if warning.contains("fetches from offset 0") {
                 // Either the sender has lost its records, or its later fetches have overtaken this one.
                 sender.is_some_and(|it| has_new_disk(it) || self.nodes[it].disk.end_offset() > 0)
+            } else if warning.contains("does not respond at its new address") {
+                let has_moved = |peer: &usize| self.nodes[*peer].port() != FIRST_PORT;
+                (0..self.nodes.len())
+                    .filter(has_moved)
+                    .any(|it| self.is_faulty(it) || self.is_faulty(index))
+            } else if warning.contains("keeps rejecting") {
+                warning.contains("UpdateRaftVoter") && self.cannot_update()
             } else {
                 warning.contains("still no voter")
                     && (has_new_disk(index) || self.cannot_join(index))
@@ -30,13 +37,22 @@ impl Cluster {
         let Some(lasting) = self.lasting.as_ref().filter(|_| self.scenario_config.auto_join) else {
             return false;
         };
-        let is_faulty = |index| {
-            self.fault_of(index) != NodeFault::None
-                || (0..self.nodes.len())
-                    .any(|peer| !lasting.connects(index, peer) && !lasting.core.contains(&index))
-        };
         lasting.kind == FaultKind::RemovedVoters
-            || is_faulty(index)
-            || self.leader().is_some_and(is_faulty)
+            || self.is_faulty(index)
+            || self.leader().is_some_and(|leader| self.is_faulty(leader))
+    }
+
+    /// Whether a node with a lasting fault runs. As the leader it may commit no voter change, and
+    /// otherwise its own change may always be in progress.
+    fn cannot_update(&self) -> bool {
+        (0..self.nodes.len()).any(|it| self.is_faulty(it) && self.fault_of(it) != NodeFault::Down)
+    }
+
+    /// Whether this node or one of its links has a lasting fault.
+    fn is_faulty(&self, index: usize) -> bool {
+        let Some(lasting) = &self.lasting else { return false };
+        self.fault_of(index) != NodeFault::None
+            || (0..self.nodes.len())
+                .any(|peer| !lasting.connects(index, peer) && !lasting.core.contains(&index))
     }
 }

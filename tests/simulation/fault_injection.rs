@@ -2,6 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::event::Event;
+use crate::node::endpoints_at;
 use crate::replica_invariants::check_log_matches_disk;
 use std::collections::BTreeSet;
 
@@ -20,6 +21,8 @@ impl Cluster {
         );
         let index = self.rng.below(self.nodes.len());
         match self.rng.below_u32(10) {
+            // An injected bug has a known seed that finds it, and a move would change that run.
+            0 if self.bug.is_none() && self.rng.chance(500) => self.move_node(index)?,
             0 | 1 => self.crash(index)?,
             2 => {
                 let until = self.now + self.rng.millis(4_000);
@@ -43,6 +46,17 @@ impl Cluster {
         if self.bug.is_none() && self.rng.chance(200) {
             self.nodes.iter().try_for_each(check_log_matches_disk)?;
         }
+        Ok(())
+    }
+
+    /// Crashes a node, which then restarts at another address.
+    pub(crate) fn move_node(&mut self, index: usize) -> Result<(), String> {
+        self.crash(index)?;
+        let node = &mut self.nodes[index];
+        let port = node.port() + 2;
+        node.config.quorum.local_endpoints =
+            endpoints_at(index, self.scenario_config.listeners, port);
+        self.trace_event(|_| format!("move    node {index} to port {port}"));
         Ok(())
     }
 

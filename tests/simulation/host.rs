@@ -3,7 +3,7 @@
 
 use crate::buggy_replica;
 use crate::cluster::Cluster;
-use crate::coverage::Transition;
+use crate::coverage::{LeaderCase, Transition};
 use crate::event::Event;
 use crate::injected_bug::InjectedBug;
 use crate::lasting_faults::NodeFault;
@@ -16,11 +16,11 @@ use crate::replica_invariants::{
 };
 use crate::safety::SafetyChecker;
 use crate::transitions::{self, State};
-use kafka_coordination::RequestId;
 use kafka_coordination::kraft::inside::EpochState;
-use kafka_coordination::kraft::message::Request;
+use kafka_coordination::kraft::message::{Answer, Request, Response};
 use kafka_coordination::kraft::voters::Endpoints;
 use kafka_coordination::kraft::{Replica, ReplicaEffect, ReplicaRole, Reply};
+use kafka_coordination::{ErrorCode, RequestId};
 
 /// The number of calls at one instant after which a replica counts as busy-looping.
 const MAX_CALLS_PER_INSTANT: u32 = 200;
@@ -255,7 +255,7 @@ impl Cluster {
                         .record_request(to.id, correlation, &request, clock, &node.config)
                         .map_err(|conflict| format!("node {index}: {conflict}"))?;
                 }
-                self.send(index, index_of(&to), correlation, request);
+                self.send(index, &to, correlation, request);
             }
             ReplicaEffect::Reply { request, reply } => self.reply(index, request, reply)?,
             ReplicaEffect::Append(batch) => self.append(index, batch)?,
@@ -307,6 +307,26 @@ impl Cluster {
         let mut result = response(node, &request, reply, bug, max_batches, &mut self.rng);
         if bug != Some(InjectedBug::VoteNotPersisted) {
             check_response(&self.nodes[index], &self.safety, &request, &result)?;
+        }
+        match &mut result {
+            // Kafka cannot encode a partition's error in this response.
+            Response::FetchSnapshot(answer) if node.behaves_like_kafka() => {
+                let error = answer.partition.as_ref().map_or(ErrorCode::None, |it| it.error);
+                if error == ErrorCode::SnapshotNotFound {
+                    self.report.coverage.leader(LeaderCase::KafkaLacksSnapshot);
+                }
+                if !error.is_none() {
+                    *answer = Answer::failed(ErrorCode::UnknownServerError);
+                }
+            }
+            Response::UpdateVoter { error: ErrorCode::None, .. } => {
+                self.report.coverage.leader(if pending.received_at == node.clock(self.now) {
+                    LeaderCase::UpdateWithoutProbe
+                } else {
+                    LeaderCase::UpdateAfterProbe
+                });
+            }
+            _ => {}
         }
         if !self.is_healed && self.rng.chance(self.scenario_config.response_error_rate) {
             inject_error(&mut result, &mut self.rng);

@@ -4,18 +4,27 @@
 use crate::cluster::Cluster;
 use crate::event::Event;
 use crate::message::{downgraded, summary};
+use crate::node::index_of;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::Correlation;
-use kafka_coordination::kraft::message::{Answer, PartitionAnswer, Request, Response};
+use kafka_coordination::kraft::message::{
+    Answer, Node as Address, PartitionAnswer, Request, Response,
+};
 
 impl Cluster {
     pub(crate) fn send(
         &mut self,
         from: usize,
-        to: usize,
+        address: &Address,
         correlation: Correlation,
         request: Request,
     ) {
+        let to = index_of(address);
+        // A former address is silent until the faults end. Then it has to work again, since a quorum
+        // whose majority has moved can elect no leader.
+        if address.port != self.nodes[to].port() && !self.is_healed {
+            return;
+        }
         // Unlike the crate, Kafka starts no election once its log has its removal. So no peer gets
         // the request, and a rejection lets the sender go on fetching.
         if let Request::Vote(vote) = &request

@@ -19,6 +19,9 @@ use std::collections::BTreeMap;
 /// The controller listener, on which nodes connect to each other.
 pub(crate) const LISTENER: &str = "CONTROLLER";
 
+/// The port of that listener in the bootstrap servers, and until a node moves.
+pub(crate) const FIRST_PORT: u16 = 9_000;
+
 /// A request that awaits a replica's response.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingRequest {
@@ -128,7 +131,11 @@ pub(crate) fn key(index: usize) -> ReplicaKey {
 }
 
 pub(crate) fn endpoints(index: usize, listeners: usize) -> Endpoints {
-    let all = [(LISTENER, 9_000), ("SECOND", 9_001)];
+    endpoints_at(index, listeners, FIRST_PORT)
+}
+
+pub(crate) fn endpoints_at(index: usize, listeners: usize, port: u16) -> Endpoints {
+    let all = [(LISTENER, port), ("SECOND", port + 1)];
     let known = all.into_iter().take(listeners);
     Endpoints::new(known.map(|(name, port)| Endpoint::new(name, format!("n{index}"), port)))
 }
@@ -168,7 +175,7 @@ pub(crate) fn config(index: usize, nodes: usize, listeners: usize) -> ReplicaCon
     let bootstrap = (0..nodes).map(|index| Address {
         id: -2 - i32::try_from(index).expect("few nodes"),
         host: format!("n{index}").as_str().into(),
-        port: 9_000,
+        port: FIRST_PORT,
     });
     config.bootstrap = bootstrap.collect();
     config.request_timeout_ms = 1_500;
@@ -206,6 +213,11 @@ impl Node {
 
     pub(crate) fn id(&self) -> i32 {
         id(self.index)
+    }
+
+    /// The port that the node advertises for [`LISTENER`].
+    pub(crate) fn port(&self) -> u16 {
+        self.config.quorum.local_endpoints.get(&self.config.listener).expect("it listens").port
     }
 
     /// Whether the node behaves like Kafka where the crate deviates.

@@ -1,7 +1,7 @@
 //! Scripted scenarios for cases that random runs reach rarely or never.
 
 use crate::cluster::Cluster;
-use crate::coverage::Coverage;
+use crate::coverage::{Coverage, LeaderCase};
 use crate::disk::Disk;
 use crate::event::Event;
 use crate::node::{Release, key};
@@ -232,6 +232,46 @@ fn a_slow_flush_is_reported_before_a_truncation() {
     cluster.run_until(18_000).expect("it is valid");
     assert_eq!(cluster.events.take_flushes(node), []);
     assert_eq!(cluster.nodes[node].state_machine.next_offset, cluster.safety.committed_offset());
+}
+
+#[test]
+fn a_download_ends_when_a_leader_of_kafkas_has_deleted_its_snapshot() {
+    let observer = 3;
+    let mut cluster = Cluster::with_config(ScenarioConfig::fault_free(), Rng::new(1), None, false);
+    cluster.nodes[..observer].iter_mut().for_each(|node| node.release = Release::LatestKafka);
+    cluster.run_until(5_000).expect("it is valid");
+    let leader = cluster.leader().expect("there is a leader");
+    cluster.make_snapshot(leader, true).expect("it is valid");
+    cluster.lose_disk(observer).expect("it is valid");
+    cluster.nodes[observer].config.fetch_snapshot_max_bytes = 4;
+    cluster.start(observer).expect("it starts");
+    cluster.run_until(6_000).expect("it is valid");
+    assert!(cluster.nodes[observer].snapshot_bytes_received > 0);
+
+    cluster.make_snapshot(leader, true).expect("it is valid");
+    let committed = cluster.safety.committed_offset();
+    cluster.run_until(12_000).expect("it is valid");
+    assert!(cluster.report.coverage.has_reached(LeaderCase::KafkaLacksSnapshot));
+    assert!(cluster.nodes[observer].state_machine.next_offset > committed);
+}
+
+#[test]
+fn a_voter_that_has_moved_takes_part_in_the_next_election() {
+    let mut cluster = Cluster::with_config(ScenarioConfig::fault_free(), Rng::new(1), None, false);
+    cluster.run_until(5_000).expect("it is valid");
+    let leader = cluster.leader().expect("there is a leader");
+    // Each of the two followers can then reach the other only at its new address.
+    for follower in (0..3).filter(|index| *index != leader) {
+        cluster.move_node(follower).expect("it is valid");
+        cluster.run_until(cluster.now + 10_000).expect("it is valid");
+    }
+    assert!(cluster.report.coverage.has_reached(LeaderCase::UpdateAfterProbe));
+
+    cluster.network_partitions.extend((0..4).flat_map(|peer| [(leader, peer), (peer, leader)]));
+    cluster.run_until(cluster.now + 1_000).expect("it is valid");
+    let committed = cluster.safety.committed_offset();
+    cluster.run_until(cluster.now + 10_000).expect("it is valid");
+    assert!(cluster.safety.committed_offset() > committed);
 }
 
 #[test]

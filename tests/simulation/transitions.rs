@@ -110,7 +110,7 @@ impl Visit for EventFields {
             "state" => &mut self.state,
             "leader" => &mut self.leader,
             "host_must" => &mut self.host_must,
-            "message" => &mut self.message,
+            "message" | "api" => &mut self.message,
             _ => return,
         };
         write!(string, "{value:?}").expect("writing to a string cannot fail");

@@ -93,7 +93,7 @@ impl Replica {
     ///
     /// `Deviation:` Kafka starts again at each offer of a snapshot, and after each fetch timeout, so
     /// a large download may never end. Here it goes on until the epoch ends, or until the leader no
-    /// longer has that snapshot.
+    /// longer has that snapshot. Kafka's leader reports that as a top-level `UNKNOWN_SERVER_ERROR`.
     pub(super) fn start_snapshot_download(&mut self, snapshot: OffsetAndEpoch) {
         if self.snapshot_download.is_none() {
             self.snapshot_download = Some(SnapshotDownload { snapshot, position: 0 });

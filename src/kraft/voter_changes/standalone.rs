@@ -406,7 +406,12 @@ impl VoterChanges {
         match admit_update(update, &config.receiver(leader, *is_shutting_down)) {
             Ok(supported) => {
                 let (listener, view) = (&config.default_listener, LeaderView { leader, log, now });
-                change_handler.update(request, update, supported, listener, view, effect_queue);
+                let sink = effect_queue;
+                if let Some(endpoint) =
+                    change_handler.begin_update(request, update, supported, listener, view, sink)
+                {
+                    change_handler.probe(update.voter.id, endpoint, leader, sink);
+                }
             }
             Err(error) => {
                 let current = CurrentLeader::of(leader, &update.listener);
