@@ -61,16 +61,15 @@ pub(crate) use {
     warn_event as warn,
 };
 
-/// When a warning that clients can cause thousands of times a second was last logged.
+/// When a warning that clients can cause thousands of times a second was last logged. `MS` is the
+/// least time between two of them.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct WarningInterval(Option<Monotonic>);
+pub(crate) struct WarningInterval<const MS: i64 = 10_000>(Option<Monotonic>);
 
-impl WarningInterval {
-    const MS: i64 = 10_000;
-
+impl<const MS: i64> WarningInterval<MS> {
     /// Whether to log the warning now. If so, the next interval begins.
     pub(crate) fn is_due(&mut self, now: Monotonic) -> bool {
-        let is_due = self.0.is_none_or(|last| now.millis_since(last) >= Self::MS);
+        let is_due = self.0.is_none_or(|last| now.millis_since(last) >= MS);
         if is_due {
             self.0 = Some(now);
         }
@@ -80,7 +79,7 @@ impl WarningInterval {
     /// When the warning may be logged again, if it has been logged.
     #[cfg(feature = "wire")]
     pub(crate) fn end(self) -> Option<Monotonic> {
-        self.0.map(|last| last.saturating_add(Self::MS))
+        self.0.map(|last| last.saturating_add(MS))
     }
 }
 

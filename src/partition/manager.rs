@@ -11,7 +11,7 @@ use super::log::{Changes, LogState};
 use super::purgatory::Purgatory;
 use super::state::{Partition, PartitionKey, PartitionTable, Role};
 use crate::error_code::ErrorCode;
-use crate::events::info;
+use crate::events::{WarningInterval, info};
 use crate::leader_epoch::LeaderEpochs;
 use crate::request_id::RequestId;
 use crate::time::Monotonic;
@@ -46,6 +46,8 @@ pub(super) struct Context {
     pub(super) lag_check: LagCheck,
     pub(super) alter_partition: AlterPartitionQueue,
     pub(super) fetchers: Fetchers,
+    /// One for all partitions, since a missing permission affects them all.
+    pub(super) rejection_warning: WarningInterval<60_000>,
     pub(super) effects: EffectQueue,
     /// The counters. The gauges are filled in by [`ReplicaManager::stats`].
     pub(super) stats: ReplicationStats,
@@ -106,6 +108,7 @@ impl ReplicaManager {
             lag_check: LagCheck::new(config.replica_lag_time_max_ms, now),
             alter_partition: AlterPartitionQueue::new(RequestId::first_at(now).0),
             fetchers: Fetchers::default(),
+            rejection_warning: WarningInterval::default(),
             effects: EffectQueue::default(),
             stats: ReplicationStats::default(),
         };

@@ -90,6 +90,8 @@ pub(crate) enum Invariant {
     ClientsFinish,
     /// The crate reports no call that its host has left out.
     HostMakesAllCalls,
+    /// No follower warns that its leader rejects it, which no injected fault explains.
+    NoRejectedFollower,
     /// Neither the crate nor the simulation panics.
     NoPanic,
 }

@@ -5,7 +5,7 @@ use crate::checker::{Invariant, Violation, convergence_failure};
 use crate::clients::Clients;
 use crate::controller::Controller;
 use crate::coverage::Coverage;
-use crate::events::host_mistakes;
+use crate::events::{host_mistakes, warnings};
 use crate::fault_injector::FaultInjector;
 use crate::network::{Context, Event, Node};
 use crate::scenario::{OUTPUT_PARTITION, REPLICA_LAG_MAX_MS, Rng, ScenarioConfig, Workload};
@@ -38,12 +38,21 @@ struct Simulation {
 
 /// Runs a seed with `workload`, or with the workload that the seed picks.
 pub(crate) fn run(seed: u64, workload: Option<Workload>, bug: Option<Bug>) -> Outcome {
-    let (mut outcome, calls) = host_mistakes(|| simulate(seed, workload, bug));
+    let ((mut outcome, calls), warnings) =
+        warnings(|| host_mistakes(|| simulate(seed, workload, bug)));
     if !calls.is_empty() {
         let detail = format!("{calls:?}");
         outcome
             .violation
             .get_or_insert(Violation { invariant: Invariant::HostMakesAllCalls, detail });
+    }
+    // A planted bug is to be found by the invariant that it violates.
+    let is_rejection =
+        |it: &String| bug.is_none() && it.contains("the leader rejects this follower");
+    if let Some(detail) = warnings.into_iter().find(is_rejection) {
+        outcome
+            .violation
+            .get_or_insert(Violation { invariant: Invariant::NoRejectedFollower, detail });
     }
     outcome
 }

@@ -1,9 +1,9 @@
-//! The `tracing` events of ISR changes and log truncations.
+//! The `tracing` events of ISR changes, log truncations and rejected fetches.
 
 use crate::events::events;
-use crate::host::{Host, batch, response};
-use kafka_coordination::partition::{Acks, FetchedPartition, RemovalReason};
-use kafka_coordination::{ErrorCode, OffsetAndEpoch};
+use crate::host::{Host, ID, batch, response};
+use kafka_coordination::partition::{Acks, FetchedPartition, LogState, RemovalReason};
+use kafka_coordination::{ErrorCode, OffsetAndEpoch, TopicIdPartition};
 
 #[test]
 fn an_isr_expansion_and_a_rejected_isr_shrink_are_logged() {
@@ -107,4 +107,44 @@ fn a_removal_is_logged_but_not_a_shutdown() {
     );
     let mut host = Host::new(1);
     assert_eq!(events(|| host.manager.close()), [""; 0]);
+}
+
+/// The warnings of a rejected follower that a fetch with this error causes.
+fn rejections(host: &mut Host, error: ErrorCode) -> Vec<String> {
+    let mut logged =
+        events(|| _ = host.fetch_from_leader(FetchedPartition { error, ..response(0, 0) }, &[]));
+    logged.retain(|event| event.starts_with("WARN the leader rejects this follower"));
+    logged
+}
+
+#[test]
+fn a_follower_warns_of_the_errors_that_no_metadata_update_ends() {
+    let lasting = [
+        ErrorCode::TopicAuthorizationFailed,
+        ErrorCode::CorruptMessage,
+        ErrorCode::UnknownServerError,
+    ];
+    for error in ErrorCode::all() {
+        let mut host = Host::new(1);
+        host.apply_registration(2, (0, 0), &[1, 2]);
+        let logged = rejections(&mut host, error);
+        assert_eq!(logged.len(), usize::from(lasting.contains(&error)), "{error}");
+        let fields = format!("topic=orders partition=0 leader_id=2 error={error}");
+        assert!(logged.iter().all(|it| it.ends_with(&fields)), "{logged:?}");
+    }
+}
+
+#[test]
+fn a_broker_warns_of_its_rejected_followers_once_a_minute() {
+    let mut host = Host::new(1);
+    let mut warned_at = Vec::new();
+    for second in 1..=130 {
+        let id = TopicIdPartition::new(ID.topic_id, second);
+        host.key = host.manager.open(id, "orders".into(), LogState::default(), 1).unwrap();
+        host.apply_registration(2 + second % 2, (0, 0), &[1, 2, 3]);
+        let logged = rejections(&mut host, ErrorCode::TopicAuthorizationFailed);
+        warned_at.extend(logged.iter().map(|_| second));
+        host.advance(1_000);
+    }
+    assert_eq!(warned_at, [1, 61, 121]);
 }

@@ -1,17 +1,18 @@
 //! A `tracing` subscriber that collects the events of the current thread.
 
-use core::cell::RefCell;
+use core::cell::{Cell, RefCell};
 use core::fmt::{Debug, Write as _};
 use std::sync::Once;
 use tracing::field::Field;
 use tracing::subscriber::Interest;
-use tracing::{Event, Metadata, Subscriber, span};
+use tracing::{Event, Level, Metadata, Subscriber, span};
 
 /// The field of each event that reports a mistake of the host. It names the missing call.
 const HOST_MUST: &str = "host_must";
 
 thread_local! {
     static EVENTS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+    static MAX_LEVEL: Cell<Level> = const { Cell::new(Level::TRACE) };
     static MISTAKES: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
@@ -22,6 +23,17 @@ pub(crate) fn events(run: impl FnOnce()) -> Vec<String> {
     EVENTS.set(Some(Vec::new()));
     run();
     EVENTS.take().unwrap_or_default()
+}
+
+/// The result of `run`, and its [`events`] from `WARN` upwards. Other events stay disabled.
+#[allow(dead_code, reason = "only a simulation cannot afford all events")]
+pub(crate) fn warnings<T>(run: impl FnOnce() -> T) -> (T, Vec<String>) {
+    install();
+    EVENTS.set(Some(Vec::new()));
+    let outer = MAX_LEVEL.replace(Level::WARN);
+    let result = run();
+    MAX_LEVEL.set(outer);
+    (result, EVENTS.take().unwrap_or_default())
 }
 
 /// The result of `run`, and the field `host_must` of each event that has one, without quotes. Other
@@ -59,7 +71,8 @@ impl Subscriber for Collector {
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        EVENTS.with_borrow(Option::is_some) || metadata.fields().field(HOST_MUST).is_some()
+        EVENTS.with_borrow(Option::is_some) && *metadata.level() <= MAX_LEVEL.get()
+            || metadata.fields().field(HOST_MUST).is_some()
     }
 
     fn event(&self, event: &Event<'_>) {
