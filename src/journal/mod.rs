@@ -358,15 +358,12 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         self.last_created
     }
 
-    /// Ends an operation without records. Its changes are rolled back with the last write whose
-    /// append may still fail, and are final if there is no such write.
+    /// Ends an operation without records. Its changes are committed or rolled back with the last
+    /// uncommitted write, on which they may depend, and are final if there is no such write.
     fn finish_without_records(&mut self) -> Operation {
-        let mut undo = self.start_operation();
-        if self.writes.len() == self.appended {
-            self.undo.truncate(self.undo.len() - undo.entries);
-            (undo.entries, undo.bytes) = (0, 0);
-        }
+        let undo = self.start_operation();
         let Some(last) = self.writes.back_mut() else {
+            self.undo.truncate(self.undo.len() - undo.entries);
             self.store.commit_to(undo.store_end);
             return Operation { first_write: None, last_write: self.last_committed };
         };

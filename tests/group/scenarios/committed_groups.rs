@@ -25,6 +25,8 @@ enum Step {
     StreamsHeartbeat(i32),
     ClassicJoin,
     CommitOffset,
+    /// This creates a missing group, and writes no record.
+    CommitNoOffset,
     WriteStoredEpoch(i32),
     Delete,
     /// All sessions end, and empty groups expire.
@@ -44,6 +46,7 @@ fn step() -> impl Strategy<Value = Step> {
         8 => epoch().prop_map(Step::StreamsHeartbeat),
         2 => Just(Step::ClassicJoin),
         2 => Just(Step::CommitOffset),
+        2 => Just(Step::CommitNoOffset),
         4 => (-2..1).prop_map(Step::WriteStoredEpoch),
         5 => Just(Step::Delete),
         1 => Just(Step::Expire),
@@ -135,6 +138,7 @@ impl Model {
                 self.call(|it, env| it.join(REQUEST, &join, env));
             }
             Step::CommitOffset => self.call(commit(group_id, [0])),
+            Step::CommitNoOffset => self.call(commit(group_id, [])),
             Step::WriteStoredEpoch(stored) => {
                 let epochs = [(group_id, DescriptionEpochs { stored, failed: -1 })];
                 self.call(|it, env| it.write_description_epochs(0, &epochs, env));
@@ -197,10 +201,27 @@ impl Model {
                 }
             };
             let filter = GroupFilter::default();
-            let listed = groups.list(&filter).unwrap().find(|it| it.group_id == id);
-            assert_eq!(described, listed.map(|it| (it.group_type, it.state)), "{id}");
+            let listed = groups.list(&filter).unwrap().filter(|it| it.group_id == id);
+            let listed: Vec<_> = listed.map(|it| (it.group_type, it.state)).collect();
+            assert_eq!(described.as_slice(), listed, "{id}");
         }
     }
+}
+
+#[test]
+fn a_deleted_group_exists_once_until_its_deletion_commits() {
+    use Step::{Append, Commit, CommitNoOffset, ConsumerHeartbeat, Delete};
+    let mut model = Model::new();
+    let mut run = |group_id, steps: &[Step]| {
+        for step in steps {
+            model.apply(*step, group_id, "m");
+            model.check();
+        }
+    };
+    run("a", &[ConsumerHeartbeat(0), Append, Commit, ConsumerHeartbeat(-1), Append, Commit]);
+    run("a", &[Delete, Append]);
+    run("b", &[ConsumerHeartbeat(0), Append]);
+    run("a", &[CommitNoOffset, Commit, Commit]);
 }
 
 proptest! {
