@@ -41,10 +41,12 @@ impl MetaProperties {
     /// # Errors
     /// [`MetaPropertiesError::Property`].
     pub fn parse(content: &str) -> Result<Self, MetaPropertiesError> {
+        // The files of earlier releases start so, and may have a carriage return within the id.
+        let line_ends: &[char] =
+            if content.starts_with("#\ncluster.id=") { &['\n'] } else { &['\n', '\r'] };
         let escaped = |key: &str| {
-            let mut properties = content.lines().filter_map(|line| line.split_once(['=', ':']));
-            let (_, value) = properties.rfind(|(name, _)| name.trim() == key)?;
-            Some(value.trim_ascii_start().trim_end_matches('\r'))
+            let mut properties = content.split(line_ends).map(split_property);
+            Some(properties.rfind(|(name, _)| *name == key)?.1)
         };
         // Java escapes the padding of a directory id.
         let get = |key| Some(escaped(key)?.trim().replace('\\', ""));
@@ -88,6 +90,14 @@ impl MetaProperties {
             node_id: self.node_id,
         })
     }
+}
+
+/// Splits a line into its key and value. As in Java, blanks may take the place of `=` or `:`.
+fn split_property(line: &str) -> (&str, &str) {
+    let line = line.trim_start().trim_end_matches('\r');
+    let key_end = line.find(|it: char| matches!(it, '=' | ':') || it.is_whitespace());
+    let (key, rest) = line.split_at(key_end.unwrap_or(line.len()));
+    (key, rest.trim_start().strip_prefix(['=', ':']).unwrap_or(rest).trim_ascii_start())
 }
 
 /// The letters that stand for a control character after a backslash.

@@ -56,6 +56,34 @@ fn blanks_are_ignored_except_after_the_cluster_id() {
     assert_eq!(parsed.directory_id.unwrap().to_string(), directory);
 }
 
+#[test]
+fn each_separator_and_line_end_of_java_is_read() {
+    let directory = "K90IZ-0DRNazJ49kCZ1EMQ";
+    let properties = [
+        ("version", "1"),
+        ("directory.id", directory),
+        ("cluster.id", "a b=c"),
+        ("node.id", "2"),
+        ("node.ids", "3"),
+    ];
+    for separator in ["=", ":", " ", "\t", "\x0c", "  ", " = ", "\t: "] {
+        for line_end in ["\n", "\r\n", "\r"] {
+            let lines = properties.map(|(key, value)| format!("{key}{separator}{value}"));
+            // An editor may add another kind of line end.
+            let content = format!("#{line_end}{}\n", lines.join(line_end));
+            let parsed = MetaProperties::parse(&content).expect(&content);
+            assert_eq!((parsed.cluster_id.as_str(), parsed.node_id), ("a b=c", 2), "{content:?}");
+            assert_eq!(parsed.directory_id.expect(&content).to_string(), directory);
+        }
+    }
+}
+
+#[test]
+fn a_directory_id_without_a_value_does_not_count_as_missing() {
+    let error = MetaPropertiesError::Property { property: "directory.id" };
+    assert_eq!(MetaProperties::parse(&(file("c") + "directory.id")), Err(error));
+}
+
 /// After a mistyped `--cluster-id`, the example broker could run on such a file with the right id.
 #[test]
 fn a_backslash_that_starts_no_escape_is_dropped() {
