@@ -2,7 +2,8 @@
 //!
 //! `cargo run --example observer --features cluster,wire -- CLUSTER_ID HOST:PORT[,HOST:PORT...]`
 //!
-//! It keeps nothing on disk: each start fetches the latest snapshot and the log after it.
+//! It keeps nothing on disk: each start fetches the latest snapshot and the log after it. A copy needs
+//! `kraft_server/route.rs` and the crate `tracing`.
 
 #[allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "part of a program")]
 #[path = "kraft_server/route.rs"]
@@ -165,13 +166,12 @@ fn send_request(
         open_connection
     } else {
         let found: Vec<_> = (to.host.as_str(), to.port).to_socket_addrs()?.collect();
-        let mut route = routes(&to.host, to.port, &found).next().ok_or("no address")?;
+        let route = routes(&to.host, to.port, &found).next().ok_or("no address")?;
         let mut stream = TcpStream::connect_timeout(&route.address, SOCKET_TIMEOUT)?;
         stream.set_read_timeout(Some(SOCKET_TIMEOUT))?;
         let (header_prefix, bytes) =
             encode_request(&Request::ApiVersions, &sender, &PeerVersions::default(), 0)?;
         let (_, versions) = PeerVersions::decode(header_prefix, exchange(&mut stream, &bytes)?)?;
-        route.works = true;
         (to.clone(), stream, versions, route)
     };
     let (header_prefix, bytes) = encode_request(request, &sender, &versions, 0)?;

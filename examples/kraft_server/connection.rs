@@ -83,7 +83,6 @@ impl Connection {
             encode_request(&Request::ApiVersions, &sender(""), &connection.versions, 0)?;
         let response = connection.exchange(&frame, deadline)?;
         (_, connection.versions) = PeerVersions::decode(preamble, response)?;
-        connection.route.works = true;
         Ok(connection)
     }
 

@@ -3,7 +3,8 @@
 //!
 //! An address can be silent, or belong to another node than the one that is meant. So each name has
 //! an order of its addresses, which all connections share, and which no resolver rotates. An address
-//! goes last if its connect fails, or if it rejects each request for [`REJECTION_TIMEOUT`].
+//! goes last if its connect or first request fails, or if it rejects each request for
+//! [`REJECTION_TIMEOUT`].
 
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::message::Response;
@@ -65,8 +66,8 @@ pub(crate) fn routes(
 pub(crate) struct Route {
     name: (String, u16),
     pub(crate) address: SocketAddr,
-    /// Set this once the peer has responded. Without it, dropping the route puts the address last,
-    /// which also covers a connect that is cancelled.
+    /// Whether the peer has responded beyond the handshake, which a wrong node completes too. If not,
+    /// dropping the route puts the address last, which also covers a connect that is cancelled.
     pub(crate) works: bool,
     /// Behind a load balancer, another connection to this address can succeed at another node.
     rejections: Option<Rejections>,

@@ -25,6 +25,8 @@ const MAX_RESPONSE_BYTES: usize = 256 << 20;
 pub(crate) struct PeerConnection {
     client_id: String,
     connector: Arc<Connector>,
+    /// A broker's address works once it connects. A controller's has to respond to a request too.
+    is_to_broker: bool,
     open: Option<OpenConnection>,
 }
 
@@ -43,12 +45,18 @@ pub(super) struct OpenConnection {
 
 impl PeerConnection {
     pub(crate) fn new(client_id: &str, connector: &Arc<Connector>) -> Self {
-        Self { client_id: client_id.to_owned(), connector: Arc::clone(connector), open: None }
+        Self {
+            client_id: client_id.to_owned(),
+            connector: Arc::clone(connector),
+            is_to_broker: false,
+            open: None,
+        }
     }
 
     /// A connection to the inter-broker listener of other brokers. `purpose` ends the client id.
     pub(crate) fn to_brokers(node: &Node, purpose: &str) -> Self {
-        Self::new(&format!("broker-{}-{purpose}", node.id), &node.listeners.inter_broker)
+        let client_id = format!("broker-{}-{purpose}", node.id);
+        Self { is_to_broker: true, ..Self::new(&client_id, &node.listeners.inter_broker) }
     }
 
     /// Picks the highest version in `versions` that the peer supports, and sends the request that
@@ -88,16 +96,13 @@ impl PeerConnection {
         address: (&str, u16),
         time_limit: Duration,
     ) -> io::Result<OpenConnection> {
-        match self.open.take().take_if(|open| open.is_open_to(address)) {
-            Some(open) => Ok(open),
-            None => {
-                timeout(
-                    time_limit,
-                    Box::pin(OpenConnection::open(address, &self.client_id, &self.connector)),
-                )
-                .await?
-            }
+        if let Some(open) = self.open.take().take_if(|open| open.is_open_to(address)) {
+            return Ok(open);
         }
+        let opening = Box::pin(OpenConnection::open(address, &self.client_id, &self.connector));
+        let mut open = timeout(time_limit, opening).await??;
+        open.route.works = self.is_to_broker;
+        Ok(open)
     }
 
     /// Puts a connection back for reuse. No response may be outstanding.
@@ -128,7 +133,6 @@ impl OpenConnection {
         if let Some(login) = &connector.login {
             open.reconnect_at = login::authenticate(&mut open, login).await?;
         }
-        open.route.works = true;
         Ok(open)
     }
 

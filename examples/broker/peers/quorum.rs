@@ -56,7 +56,6 @@ impl QuorumConnection {
         let mut open =
             self.connection.checkout((to.host.as_str(), to.port), request_timeout).await?;
         if open.encoder.version::<BrokerRegistrationRequest>(0..=i16::MAX).is_err() {
-            open.route.works = false;
             return Err(io::Error::other("this is not the listener of a controller"));
         }
         let sender = RequestSender { cluster_id: &config.cluster_id, client_id: &self.client_id };

@@ -147,7 +147,6 @@ impl Connection {
             let response = open.exchange(&bytes).await?;
             let (error, versions) = PeerVersions::decode(request_header, response)?;
             open.versions = versions;
-            open.route.works = error.is_none();
             match error {
                 ErrorCode::None => return Ok(open),
                 ErrorCode::UnsupportedVersion => {}

@@ -15,7 +15,8 @@ use super::{connection, route};
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::voters::VoterSet;
 use kafka_coordination::{Clock, SeededRandom, SystemClock};
-use std::net::{SocketAddr, TcpListener};
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
@@ -108,5 +109,31 @@ fn a_node_leaves_its_own_address_and_a_client_passes_it() -> Result<()> {
     }
     assert!(node.joins());
     assert_eq!(client::send(&["all-for-client.test:1".parse()?], b"create a")?, "created");
+    Ok(())
+}
+
+fn copy_frame(mut from: &TcpStream, mut to: &TcpStream) -> io::Result<u64> {
+    let mut size = [0; 4];
+    from.read_exact(&mut size)?;
+    to.write_all(&size)?;
+    io::copy(&mut from.take(u32::from_be_bytes(size).into()), &mut to)
+}
+
+/// A listener with SASL does that.
+#[test]
+fn a_node_leaves_an_address_that_closes_each_connection_after_the_handshake() -> Result<()> {
+    let leader = Node::start(LEADER_ID, "closing.test")?;
+    let closing = TcpListener::bind("127.0.0.1:0")?;
+    lookup::supply("closing.test", &[closing.local_addr()?, leader.address]);
+    let target = leader.address;
+    thread::spawn(move || -> io::Result<()> {
+        loop {
+            let (client, _) = closing.accept()?;
+            let server = TcpStream::connect(target)?;
+            copy_frame(&client, &server)?;
+            copy_frame(&server, &client)?;
+        }
+    });
+    assert!(Node::start(2, "closing.test")?.joins());
     Ok(())
 }

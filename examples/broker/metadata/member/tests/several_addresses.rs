@@ -80,17 +80,27 @@ fn redirect(fetch: &FetchRequest, leader: &Node) -> FetchResponse {
     FetchResponse::default().with_responses(vec![topic]).with_node_endpoints(vec![endpoint])
 }
 
-#[tokio::test]
-async fn heartbeats_pass_a_standby_and_a_silent_address() {
+/// The active controller's name first gives a node with these APIs, and a silent address.
+async fn assert_heartbeats_arrive(name: &str, apis: Apis) {
     let mut controller = FakeController::start(&[1]);
-    controller.node.host = "standby.test".into();
+    controller.node.host = name.into();
     supply_rotating(&controller.node.host, &[2, 3]);
-    start_wrong_node(("127.0.0.2", controller.node.port), STANDBY, &controller.node).await;
+    start_wrong_node(("127.0.0.2", controller.node.port), apis, &controller.node).await;
     let _silent = silent::bind(("127.0.0.3", controller.node.port));
-    let (quorum, _directory) = member_of(&controller, "standby-address", "");
+    let (quorum, _directory) = member_of(&controller, name, "");
     let _running = start(&quorum);
     let heartbeat = spawn_blocking(move || controller.heartbeat()).await.unwrap();
     assert_eq!(heartbeat.broker_epoch, FakeController::BROKER_EPOCH);
+}
+
+#[tokio::test]
+async fn heartbeats_pass_a_standby_and_a_silent_address() {
+    assert_heartbeats_arrive("standby.test", STANDBY).await;
+}
+
+#[tokio::test]
+async fn heartbeats_pass_a_node_that_completes_only_the_handshake() {
+    assert_heartbeats_arrive("handshake.test", BROKER).await;
 }
 
 /// The observer asks the leader and a bootstrap server in turn, so none of its connections lasts.
