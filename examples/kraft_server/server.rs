@@ -39,7 +39,7 @@ pub(crate) enum Event {
     /// The frame of a request, and where to send that of its response.
     Request(Bytes, Sender<Bytes>),
     /// The response to an outbound request, and its connection unless that is closed.
-    Response(Correlation, Response, Option<(Address, Connection)>),
+    Response(Correlation, Response, Option<(Address, Box<Connection>)>),
 }
 
 pub(crate) struct Server<D> {
@@ -51,7 +51,7 @@ pub(crate) struct Server<D> {
     requests: HashMap<RequestId, (ReplyTo, Sender<Bytes>)>,
     /// Those that await an [`Output::Outcome`].
     commands: HashMap<RequestId, Sender<Bytes>>,
-    idle_connections: HashMap<Address, Connection>,
+    idle_connections: HashMap<Address, Box<Connection>>,
     resolver: Arc<Resolver>,
     /// When to warn, unless this node leads or fetches from a leader by then.
     leader_deadline: Instant,
@@ -228,7 +228,8 @@ impl<D: Disk> Server<D> {
                 // After a slow lookup the response comes too late, but the retry has a connection.
                 let addresses = resolver.resolve(&to, timeout)?;
                 let deadline = Instant::now() + timeout;
-                (Connection::open(routes(&to.host, to.port, &addresses), deadline)?, deadline)
+                let routes = routes(&to.host, to.port, &addresses);
+                (Box::new(Connection::open(routes, deadline)?), deadline)
             };
             let response = connection.call(&cluster_id, &request, deadline)?;
             let is_kept = connection.route.keep_after(is_rejection(&response), Instant::now());
