@@ -1,0 +1,119 @@
+//! The assignments and configs of groups with the consumer protocol (KIP-848).
+
+use super::{Check, Need};
+use crate::client::{ConsumerMember, Group, Subscription, Topic};
+use crate::context::{Command, Context};
+use crate::error::{Blame, Result, require};
+use kafka_protocol::messages::ApiKey::{
+    ConsumerGroupHeartbeat, CreatePartitions, IncrementalAlterConfigs,
+};
+
+const HEARTBEATS: Need = Need::Api(ConsumerGroupHeartbeat, 0);
+const PATTERNS: Need = Need::Api(ConsumerGroupHeartbeat, 1);
+const INTERVAL_CONFIG: &str = "consumer.heartbeat.interval.ms";
+
+pub(super) const CHECKS: &[Check] = &[
+    Check {
+        name: "group-new-topic",
+        needs: &[HEARTBEATS],
+        sent: "a subscription to a missing topic, and then that topic's creation",
+        expected: "its partition to be assigned",
+        harm: "A topic that is created after its consumers is never read",
+        repair: "step 5",
+        run: |context| {
+            let (group, missing) = (Group::new(context), Topic::missing(context));
+            let mut member = ConsumerMember::join(&group, &Subscription::Topic(&missing.name))?;
+            let topic = missing.create(context)?.with_id()?;
+            member.await_assignment(&topic.partition(0)).blamed()
+        },
+    },
+    Check {
+        name: "group-new-partition",
+        needs: &[HEARTBEATS, Need::Api(CreatePartitions, 0)],
+        sent: "CreatePartitions for a topic that a member subscribes to",
+        expected: "the new partition to be assigned",
+        harm: "New partitions are never read",
+        repair: "step 5",
+        run: |context| {
+            let (group, topic) = (Group::new(context), Topic::new(context)?.with_id()?);
+            let mut member = ConsumerMember::join(&group, &Subscription::Topic(&topic.name))?;
+            member.await_assignment(&topic.partition(0))?;
+            member.await_assignment(&topic.grow(context)?).blamed()
+        },
+    },
+    Check {
+        name: "group-pattern-whole-name",
+        needs: &[PATTERNS],
+        sent: "a subscription to a pattern that matches one topic, and the start of another",
+        expected: "only the first topic to be assigned",
+        harm: "A consumer with a pattern gets no topics, or foreign ones",
+        repair: "step 6",
+        run: |context| {
+            let group = Group::new(context);
+            let name = context.new_name();
+            let longer = Topic::named(context, format!("{name}-ab")).create(context)?;
+            let topic = Topic::named(context, format!("{name}-a")).create(context)?.with_id()?;
+            let mut member = ConsumerMember::join(&group, &Subscription::Pattern(&pattern(&name)))?;
+            member.await_assignment(&topic.partition(0)).blamed()?;
+            require(!member.owns(&longer.partition(0)), "both topics")
+        },
+    },
+    Check {
+        name: "group-pattern-new-topic",
+        needs: &[PATTERNS],
+        sent: "a subscription to a pattern, and then the creation of a topic that matches it",
+        expected: "that topic to be assigned",
+        harm: "A consumer with a pattern misses new topics",
+        repair: "steps 5 and 6",
+        run: |context| assign_new_match(context, || Ok(())),
+    },
+    Check {
+        name: "group-restart-pattern",
+        needs: &[PATTERNS, Need::Restart],
+        sent: "a subscription to a pattern, and after a restart a topic that matches it",
+        expected: "that topic to be assigned",
+        harm: "After a restart, a consumer with a pattern misses new topics",
+        repair: "steps 3 and 5: pass the wall clock, and an offset that rises across restarts",
+        run: |context| assign_new_match(context, || context.run(Command::Restart)),
+    },
+    Check {
+        name: "group-config",
+        needs: &[HEARTBEATS, Need::Api(IncrementalAlterConfigs, 0)],
+        sent: "a consumer.heartbeat.interval.ms for one group, which the broker has accepted",
+        expected: "that interval in the responses to its heartbeats",
+        harm: "The group keeps the broker's config",
+        repair: "step 3, and `configure` in the table of mistakes",
+        run: |context| {
+            let (group, missing) = (Group::new(context), Topic::missing(context));
+            let mut member = ConsumerMember::join(&group, &Subscription::Topic(&missing.name))?;
+            // The broker's own interval may be the least that it allows.
+            let interval = member.heartbeat_interval_ms.saturating_add(1);
+            group.configure(INTERVAL_CONFIG, Some(&interval.to_string()))?;
+            let applied = context.until("the former interval", || {
+                member.heartbeat()?;
+                Ok(member.heartbeat_interval_ms == interval)
+            });
+            // The config would outlive its group.
+            let removed = group.configure(INTERVAL_CONFIG, None);
+            applied.blamed().and(removed)
+        },
+    },
+];
+
+/// Matches this name with a hyphen and one more letter.
+fn pattern(name: &str) -> String {
+    format!("{name}-[a-z]")
+}
+
+/// A member has the first topic of its pattern. After `interlude`, it must get a second one.
+fn assign_new_match(context: &Context, interlude: impl FnOnce() -> Result) -> Result {
+    let group = Group::new(context);
+    let name = context.new_name();
+    let first = Topic::named(context, format!("{name}-a")).create(context)?.with_id()?;
+    let mut member = ConsumerMember::join(&group, &Subscription::Pattern(&pattern(&name)))?;
+    member.await_assignment(&first.partition(0))?;
+    interlude()?;
+    member.heartbeat()?;
+    let second = Topic::named(context, format!("{name}-b")).create(context)?;
+    member.await_assignment(&second.partition(0)).blamed()
+}

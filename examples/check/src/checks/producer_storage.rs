@@ -1,0 +1,183 @@
+//! Idempotent producers through restarts and failed writes.
+
+use super::producers::require_duplicates;
+use super::{Check, HELD_RESPONSE, Need, writes_did_not_fail};
+use crate::client::{Batch, Connection, Log, Produced, Producer};
+use crate::context::{Command, Context};
+use crate::error::{Blame, Result, require};
+use kafka_protocol::ResponseError::UnknownProducerId;
+use kafka_protocol::messages::ApiKey;
+use std::time::Duration;
+
+/// Producers expire after a day, and Kafka's default retention is a week.
+const TWO_DAYS: Duration = Duration::from_secs(2 * 24 * 60 * 60);
+
+pub(super) const CHECKS: &[Check] = &[
+    Check {
+        name: "producer-restart-ids",
+        needs: &[Need::Restart],
+        sent: "InitProducerId before, between and after two restarts",
+        expected: "no id to repeat",
+        harm: "The second producer's batches count as duplicates, and are lost",
+        repair: "step 1",
+        run: |context| {
+            let mut ids = Vec::new();
+            for start in 0..3 {
+                if start > 0 {
+                    context.run(Command::Restart)?;
+                }
+                // Other checks take ids at the same time. A counter that starts again hands out
+                // theirs too, so this one takes enough to overlap with its own earlier ones.
+                for _ in 0..20 {
+                    let id = Producer::new(context, 'a')?.id;
+                    require(!ids.contains(&id), format!("the id {id} twice"))?;
+                    ids.push(id);
+                }
+            }
+            Ok(())
+        },
+    },
+    Check {
+        name: "producer-restart-last-batch",
+        needs: &[Need::Restart],
+        sent: "two batches, and after a restart the second again and a third",
+        expected: "each to be stored once, and the retry to get the same offset",
+        harm: "A client that misses a response in a crash stores its records twice, or fails",
+        repair: "steps 3 and 7",
+        run: |context| retry_after_restart::<3>(context, Duration::ZERO, 1),
+    },
+    Check {
+        name: "producer-restart-five-batches",
+        needs: &[Need::Restart, Need::Strict("a snapshot has only a producer's last batch")],
+        sent: "five batches, and after a restart all five again and a sixth",
+        expected: "each to be stored once, and its retry to get the same offset",
+        harm: "A client with several batches in flight in a crash stores them twice, or fails",
+        repair: "steps 3 and 7",
+        run: |context| retry_after_restart::<6>(context, Duration::ZERO, 5),
+    },
+    Check {
+        name: "producer-restart-old-records",
+        needs: &[Need::Restart, Need::Strict("a producer expires by its records' timestamps")],
+        sent: "two batches of two days ago, and after a restart the second again and a third",
+        expected: "each to be stored once, and the retry to get the same offset",
+        harm: "A producer of old records, such as a mirror, stores its retries twice",
+        repair: "steps 2, 3 and 11: use `recommended()`, and pass the current time",
+        run: |context| retry_after_restart::<3>(context, TWO_DAYS, 1),
+    },
+    Check {
+        name: "producer-write-order",
+        needs: &[Need::FailedWrites],
+        sent: "the first batches of two producers while writes fail, and then their second ones",
+        expected: "closed connections or retriable errors, and no batch to overtake another",
+        harm: "The first batch fails or is lost, and librdkafka reports a lost one as delivered",
+        repair: "steps 5 and 9",
+        run: |context| {
+            let mut log = Log::new(context)?;
+            let [a0, a2] = Producer::new(context, 'a')?.batches();
+            let [b0, b2] = Producer::new(context, 'b')?.batches();
+            // The failure of the second may replace a state that has the refusal of the first.
+            let mut writes = fail_writes(context, &log, &[&a0, &b0])?;
+            for (Write { connection, produced, .. }, next) in writes.iter_mut().zip([&a2, &b2]) {
+                if !produced.is_acknowledged() {
+                    require(produced.is_retriable(), &produced)?;
+                    connection.produce(&log.partition, next)?;
+                }
+            }
+            log.find_again()?;
+            let stored = log.read()?;
+            stored.require_order(&a0, &a2)?;
+            stored.require_order(&b0, &b2)?;
+            skip_unless_failed(&writes)
+        },
+    },
+    Check {
+        name: "producer-write-retry",
+        needs: &[Need::FailedWrites],
+        sent: "a producer's second batch while writes fail, its retry, and a third batch",
+        expected: "each to be stored once",
+        harm: "Records are acknowledged and lost, or are stored twice",
+        repair: "steps 4 and 8: commit only after the write, and else replace the state",
+        run: |context| {
+            let mut log = Log::new(context)?;
+            let batches = Producer::new(context, 'a')?.batches();
+            let [first, second, third] = &batches;
+            log.store(first)?;
+            let writes = fail_writes(context, &log, &[second])?;
+            log.find_again()?;
+            if !writes.iter().any(|it| it.produced.is_acknowledged()) {
+                log.store(second).blamed()?;
+            }
+            log.store(third).blamed()?;
+            log.read()?.require(&batches)?;
+            skip_unless_failed(&writes)
+        },
+    },
+    Check {
+        name: "producer-emptied-log",
+        needs: &[Need::Restart, Need::Api(ApiKey::DeleteRecords, 0)],
+        sent: "a batch, DeleteRecords for the whole log, and after a restart the next batch",
+        expected: "that batch to be stored",
+        harm: "librdkafka fails fatally once retention has emptied a partition",
+        repair: "step 3: call `set_map_end_offset`",
+        run: |context| {
+            let mut log = Log::new(context)?;
+            let [first, second] = Producer::new(context, 'a')?.batches();
+            log.store(&first)?;
+            log.delete_records()?;
+            context.run(Command::Restart)?;
+            log.find_again()?;
+            let stored = context.retry(|| match log.connect()?.produce(&log.partition, &second)? {
+                // Kafka up to 2.4 responds so, and clients then start a new epoch.
+                Produced::Refused(UnknownProducerId) => Ok(None),
+                produced => produced.offset().blamed().map(|_| Some(&second)),
+            })?;
+            log.read()?.require(stored)
+        },
+    },
+];
+
+/// Stores all but the last of `N` batches. After a restart it retries some, and stores the last.
+fn retry_after_restart<const N: usize>(context: &Context, age: Duration, retries: usize) -> Result {
+    let mut log = Log::new(context)?;
+    let batches: [Batch; N] = Producer::new(context, 'a')?.with_records_aged(age).batches();
+    let (before, after) = batches.split_at(N - 1);
+    let offsets = log.store_all(before)?;
+    context.run(Command::Restart)?;
+    log.find_again()?;
+    log.read()?.as_set_up(before)?;
+    let kept = before.len() - retries;
+    require_duplicates(&mut log, before.split_at(kept).1, offsets.split_at(kept).1)?;
+    log.store_all(after).blamed()?;
+    log.read()?.require(&batches)
+}
+
+/// A batch that was sent while writes failed, on a connection of its own.
+struct Write<'a> {
+    connection: Connection<'a>,
+    produced: Produced,
+    /// Whether the broker has held its response back until writes worked again.
+    was_held: bool,
+}
+
+/// Sends these batches between the two commands, one after the other.
+fn fail_writes<'a>(context: &Context, log: &Log<'a>, batches: &[&Batch]) -> Result<Vec<Write<'a>>> {
+    let connections = batches.iter().map(|_| log.connect()).collect::<Result<Vec<_>>>()?;
+    context.run(Command::FailWrites)?;
+    let mut sent = Vec::new();
+    for (mut connection, batch) in connections.into_iter().zip(batches) {
+        let in_flight = connection.send_batch(&log.partition, batch)?;
+        let was_held = !connection.responds_within(HELD_RESPONSE);
+        sent.push((connection, in_flight, was_held));
+    }
+    context.run(Command::ResumeWrites)?;
+    let writes = sent.into_iter().map(|(mut connection, in_flight, was_held)| {
+        let produced = connection.produced(in_flight)?;
+        Ok(Write { connection, produced, was_held })
+    });
+    writes.collect()
+}
+
+fn skip_unless_failed(writes: &[Write<'_>]) -> Result {
+    let has_failed = writes.iter().any(|it| it.was_held || !it.produced.is_acknowledged());
+    if has_failed { Ok(()) } else { Err(writes_did_not_fail()) }
+}

@@ -1,0 +1,266 @@
+//! Idempotent producers on a broker that works.
+
+use super::{Check, Need};
+use crate::client::{self, Batch, Connection, Log, Produced, Producer, Topic};
+use crate::context::Context;
+use crate::error::{Blame, Result, require};
+use kafka_protocol::ResponseError::{
+    self, InvalidProducerEpoch, OutOfOrderSequenceNumber, ProducerFenced, UnknownProducerId,
+};
+
+/// After either, a client starts a new epoch, or reports that the batch has failed.
+const OUT_OF_ORDER: [ResponseError; 2] = [OutOfOrderSequenceNumber, UnknownProducerId];
+
+pub(super) const CHECKS: &[Check] = &[
+    Check {
+        name: "producer-new-ids",
+        needs: &[],
+        sent: "InitProducerId on two connections",
+        expected: "two different ids",
+        harm: "The second producer's batches count as duplicates, and are lost",
+        repair: "step 1",
+        run: |context| {
+            let first = Producer::new(context, 'a')?;
+            let second = Producer::new(context, 'b')?;
+            require(first.id != second.id, format!("the id {} twice", first.id))
+        },
+    },
+    Check {
+        name: "producer-two-partitions",
+        needs: &[],
+        sent: "a producer's first batch to each of two partitions",
+        expected: "both to be stored",
+        harm: "Records for the second partition are lost, or fail",
+        repair: "step 2",
+        run: |context| {
+            let [mut first, mut second] = Log::pair(context)?;
+            let batches: [Batch; 1] = Producer::new(context, 'a')?.batches();
+            first.store_all(&batches)?;
+            first.read()?.as_set_up(&batches)?;
+            second.store_all(&batches).blamed()?;
+            second.read()?.require(&batches)
+        },
+    },
+    Check {
+        name: "producer-retries",
+        needs: &[],
+        sent: "five batches, and then all five again",
+        expected: "each to be stored once, and its retry to get the same offset",
+        harm: "A client that misses a response stores its records twice, or fails",
+        repair: "step 4",
+        run: |context| {
+            let mut log = Log::new(context)?;
+            let batches: [Batch; 5] = Producer::new(context, 'a')?.batches();
+            let offsets = log.store_all(&batches)?;
+            require_duplicates(&mut log, &batches, &offsets)?;
+            log.read()?.require(&batches)
+        },
+    },
+    Check {
+        name: "producer-race",
+        needs: &[],
+        sent: "each of five batches on two connections at once",
+        expected: "each to be stored once",
+        harm: "A retry after a timeout is stored beside its original",
+        repair: "step 4: hold the lock from the check to the commit",
+        run: |context| {
+            let mut log = Log::new(context)?;
+            let batches: [Batch; 5] = Producer::new(context, 'a')?.batches();
+            for batch in &batches {
+                let (mut first, mut second) = (log.connect()?, log.connect()?);
+                let original = first.send_batch(&log.partition, batch)?;
+                let retry = second.produce(&log.partition, batch)?;
+                if !first.produced(original)?.is_acknowledged() && !retry.is_acknowledged() {
+                    log.store(batch)?;
+                }
+            }
+            log.read()?.require(&batches)
+        },
+    },
+    Check {
+        name: "producer-disconnect",
+        needs: &[],
+        sent: "each of five batches on a connection that closes at once, and then again",
+        expected: "each to be stored once",
+        harm: "A client that loses its connection stores its records twice",
+        repair: "step 4: commit each written batch, also if its client has gone",
+        run: |context| {
+            let mut log = Log::new(context)?;
+            let batches: [Batch; 5] = Producer::new(context, 'a')?.batches();
+            for batch in &batches {
+                _ = log.connect()?.send_batch(&log.partition, batch)?;
+                log.store(batch).blamed()?;
+            }
+            log.read()?.require(&batches)
+        },
+    },
+    Check {
+        name: "producer-in-flight",
+        needs: &[],
+        sent: "five batches on one connection, without waiting for responses",
+        expected: "them to be stored in order",
+        harm: "An ordinary producer's records are reordered, or fail",
+        repair: "\"The code\": handle the requests of a connection in order",
+        run: |context| {
+            let mut log = Log::new(context)?;
+            let batches: [Batch; 5] = Producer::new(context, 'a')?.batches();
+            let mut connection = log.connect()?;
+            let sent = batches.iter().map(|batch| connection.send_batch(&log.partition, batch));
+            for (in_flight, acknowledged) in sent.collect::<Result<Vec<_>>>()?.into_iter().zip(0..) {
+                let produced = connection.produced(in_flight)?;
+                if produced.is_retriable() {
+                    // The later batches may be refused too, so a client sends all of them again.
+                    log.store_all(batches.get(acknowledged..).unwrap_or_default())?;
+                    break;
+                }
+                produced.offset().blamed()?;
+            }
+            log.read()?.require(&batches)
+        },
+    },
+    Check {
+        name: "producer-gap",
+        needs: &[],
+        sent: "a producer's first batch, and then its third",
+        expected: "OUT_OF_ORDER_SEQUENCE_NUMBER (45)",
+        harm: "A batch overtakes a lost one, whose records then go missing",
+        repair: "step 4",
+        run: |context| {
+            let [first, _, third] = Producer::new(context, 'a')?.batches();
+            require_refusal(context, &[first], &third, &OUT_OF_ORDER)
+        },
+    },
+    Check {
+        name: "producer-overlap",
+        needs: &[],
+        sent: "a batch with the sequence numbers 0 and 1, and then one with 1 and 2",
+        expected: "OUT_OF_ORDER_SEQUENCE_NUMBER (45)",
+        harm: "Some records of such a batch are stored twice, or lost",
+        repair: "step 4",
+        run: |context| {
+            let producer = Producer::new(context, 'a')?;
+            require_refusal(context, &[producer.batch_at(0)], &producer.batch_at(1), &OUT_OF_ORDER)
+        },
+    },
+    Check {
+        name: "producer-old-epoch",
+        needs: &[],
+        sent: "a batch, one of the producer's next epoch, and then the old epoch's second batch",
+        expected: "the first two to be stored, and INVALID_PRODUCER_EPOCH (47) for the third",
+        harm: "After an error, a client's records are lost, or are stored twice",
+        repair: "step 4",
+        run: |context| {
+            let old = Producer::new(context, 'a')?;
+            let stored = [old.batch_at(0), old.with_next_epoch('b').batch_at(0)];
+            let errors = [InvalidProducerEpoch, ProducerFenced];
+            require_refusal(context, &stored, &old.batch_at(2), &errors)
+        },
+    },
+    Check {
+        name: "producer-mixed",
+        needs: &[],
+        sent: "batches of two producers in turn, and batches without a producer id",
+        expected: "all to be stored in order, at the offsets of their responses",
+        harm: "Records are lost or fail, or clients report wrong offsets",
+        repair: "step 4",
+        run: |context| {
+            let mut log = Log::new(context)?;
+            let [a0, a2] = Producer::new(context, 'a')?.batches();
+            let [b0, b2] = Producer::new(context, 'b')?.batches();
+            let batches = [a0, b0, Batch::plain(0), a2, Batch::plain(1), b2];
+            let offsets = log.store_all(&batches).blamed()?;
+            let stored = log.read()?;
+            stored.require(&batches)?;
+            for (batch, offset) in batches.iter().zip(offsets).filter(|(it, _)| it.is_idempotent()) {
+                let actual = stored.offset_of(batch).unwrap_or(-1);
+                let came = format!("the offset {offset} for a batch at offset {actual}");
+                require(offset == actual || offset == -1, came)?;
+            }
+            Ok(())
+        },
+    },
+    Check {
+        name: "producer-checksum",
+        needs: &[],
+        sent: "a batch with a wrong checksum",
+        expected: "CORRUPT_MESSAGE (2), and nothing to be stored",
+        harm: "Consumers get damaged records, or stop at that batch",
+        repair: "step 4: call `check_checksum`",
+        run: |context| {
+            let mut log = Log::new(context)?;
+            let batch = Batch::plain(0).with_wrong_checksum();
+            let produced = log.connect()?.produce(&log.partition, &batch)?;
+            require(!produced.is_acknowledged(), produced)?;
+            log.read()?.require([])
+        },
+    },
+    Check {
+        name: "producer-missing-partition",
+        needs: &[],
+        sent: "a batch for a partition that its topic does not have",
+        expected: "a closed connection or a retriable error, and nothing to be stored",
+        harm: "Records go where no consumer reads them, or fail instead of being retried",
+        repair: "step 6",
+        run: |context| {
+            let mut log = Log::new(context)?;
+            let batch = Producer::new(context, 'a')?.batch_at(0);
+            let produced = log.connect()?.produce(&log.partition.missing(), &batch)?;
+            require(produced.is_retriable(), produced)?;
+            log.read()?.require([])
+        },
+    },
+    Check {
+        name: "producer-late-topic",
+        needs: &[Need::Strict("a second batch overtakes a refused first one (KAFKA-14312)")],
+        sent: "a batch for a missing topic, and on that connection the next one once it exists",
+        expected: "the second batch not to be stored without the first",
+        harm: "The first batch is lost, and librdkafka reports it as delivered",
+        repair: "step 6",
+        run: |context| {
+            let by_name = Topic::missing(context).partition(0);
+            let [first, second] = Producer::new(context, 'a')?.batches();
+            // Any broker may become the leader.
+            let mut connections = Vec::new();
+            for address in client::brokers(context)? {
+                let mut connection = context.retry(|| Connection::open(context, &address))?;
+                connection.produce(&by_name, &first)?;
+                connections.push(connection);
+            }
+            let mut log = Log::of(context, by_name.topic.create(context)?.partition(0))?;
+            for connection in &mut connections {
+                connection.produce(&by_name, &second)?;
+            }
+            // A broker that creates a topic for `Produce` has the first batch before all others.
+            log.start = 0;
+            log.read()?.require_order(&first, &second)
+        },
+    },
+];
+
+/// Sends stored batches again. Each must be acknowledged at its offset, or without one.
+pub(super) fn require_duplicates(log: &mut Log<'_>, batches: &[Batch], offsets: &[i64]) -> Result {
+    for (batch, &original) in batches.iter().zip(offsets) {
+        let offset = log.store(batch).blamed()?;
+        let came = format!("the offset {offset} for the retry of the batch at offset {original}");
+        require(offset == original || offset == -1 || original == -1, came)?;
+    }
+    Ok(())
+}
+
+/// After the batches `stored`, the batch `wrong` must get one of these errors, or a retriable one.
+fn require_refusal(
+    context: &Context,
+    stored: &[Batch],
+    wrong: &Batch,
+    errors: &[ResponseError],
+) -> Result {
+    let mut log = Log::new(context)?;
+    for (position, batch) in stored.iter().enumerate() {
+        let result = log.store(batch);
+        if position == 0 { result } else { result.blamed() }?;
+    }
+    let produced = log.connect()?.produce(&log.partition, wrong)?;
+    let is_expected = errors.iter().any(|&error| produced == Produced::Refused(error));
+    require(is_expected || produced.is_retriable(), produced)?;
+    log.read()?.require(stored)
+}

@@ -1,0 +1,340 @@
+//! Fetch sessions (KIP-227).
+//!
+//! A broker may evict a session at any time, so each scenario begins again after a retriable error.
+
+use super::fetches::{LONG_WAIT, require_before_timeout};
+use super::{Check, Need};
+use crate::client::{Fetch, Fetched, Log, Session};
+use crate::context::Context;
+use crate::error::{Blame, Error, Result, require, success};
+use kafka_protocol::ResponseError::{
+    FetchSessionIdNotFound, InvalidFetchSessionEpoch, OffsetOutOfRange,
+};
+use kafka_protocol::messages::ApiKey;
+use std::time::Instant;
+
+const SESSIONS: &[Need] = &[Need::Api(ApiKey::Fetch, 7)];
+/// A broker may repeat a partition, or return early, a few times for reasons of its own.
+const TRIES: usize = 5;
+
+pub(super) const CHECKS: &[Check] = &[
+    Check {
+        name: "fetch-session-continues",
+        needs: SESSIONS,
+        sent: "a fetch that opens a session, and two incremental ones",
+        expected: "no error, and the session's id in each response",
+        harm: "A consumer needs a new session, and a full fetch, again and again",
+        repair: "steps 1 and 6",
+        run: |context| {
+            let log = Log::new(context)?;
+            context.retry(|| Session::open(&log, &from_start(&log)).map(drop))?;
+            context.retry(|| continued_session(&log)).blamed()
+        },
+    },
+    Check {
+        name: "fetch-session-waits",
+        needs: SESSIONS,
+        sent: "incremental fetches at the end of a partition",
+        expected: "a response without an error once max_wait_ms has passed",
+        harm: "An idle consumer polls without a pause, loses its session, or times out",
+        repair: "step 5",
+        run: |context| {
+            let log = Log::new(context)?;
+            context.retry(|| continued_session(&log))?;
+            let waits = || {
+                let (mut session, _) = Session::open(&log, &from_start(&log))?;
+                let fetch = from_end(&log);
+                let start = Instant::now();
+                for _ in 0..TRIES {
+                    session.fetch(&fetch)?;
+                }
+                require(start.elapsed() > fetch.max_wait, "responses without any wait")
+            };
+            context.retry(waits).blamed()
+        },
+    },
+    Check {
+        name: "fetch-session-forgotten",
+        needs: SESSIONS,
+        sent: "an incremental fetch that forgets a partition with new records",
+        expected: "responses without that partition",
+        harm: "Java's consumer rejects such a response, and starts a new session",
+        repair: "step 2",
+        run: |context| {
+            let [kept, mut dropped] = Log::pair(context)?;
+            context.retry(|| {
+                let both = Fetch::of([(&kept.partition, kept.end), (&dropped.partition, dropped.end)]);
+                let (mut session, _) = Session::open(&kept, &both)?;
+                dropped.append()?;
+                let forget = Fetch { forgotten: Some(dropped.partition.clone()), ..Fetch::default() };
+                for fetch in [forget, Fetch::default()] {
+                    let fetched = session.fetch(&fetch)?;
+                    require(fetched.part(&dropped.partition).is_none(), "a response with it")?;
+                }
+                Ok(())
+            })
+        },
+    },
+    Check {
+        name: "fetch-session-unlisted",
+        needs: SESSIONS,
+        sent: "a batch to each of a session's two partitions, and fetches that list neither",
+        expected: "both batches",
+        harm: "A consumer that has caught up gets no further records",
+        repair: "step 3; with change tracking, mark each append",
+        run: |context| {
+            let [mut first, mut second] = Log::pair(context)?;
+            context.retry(|| {
+                let both = Fetch::of([(&first.partition, first.end), (&second.partition, second.end)]);
+                let (mut session, _) = Session::open(&first, &both)?;
+                // The first incremental fetch may read all partitions, whatever has changed.
+                session.fetch(&Fetch::default())?;
+                let mut position = Fetch::default();
+                for log in [&mut first, &mut second] {
+                    let offset = log.append()?;
+                    await_record(&mut session, log, offset, position)?;
+                    position = from_end(log);
+                }
+                Ok(())
+            })
+        },
+    },
+    Check {
+        name: "fetch-session-backlog",
+        needs: SESSIONS,
+        sent: "an incremental fetch of older records, with each isolation level",
+        expected: "those records, although the high watermark has not moved",
+        harm: "A consumer with a backlog stalls until the next append",
+        repair: "step 4: call `with_records`",
+        run: |context| {
+            let log = Log::new(context)?;
+            for is_read_committed in [false, true] {
+                let with_level = |fetch| Fetch { is_read_committed, ..fetch };
+                context.retry(|| {
+                    let (mut session, _) = Session::open(&log, &with_level(from_end(&log)))?;
+                    await_record(&mut session, &log, log.start, with_level(from_start(&log)))
+                })?;
+            }
+            Ok(())
+        },
+    },
+    Check {
+        name: "fetch-session-byte-limit",
+        needs: SESSIONS,
+        sent: "fetches with limits of one byte, for two partitions with three batches each",
+        expected: "every batch to arrive",
+        harm: "Records that a limit has withheld wait for the partition's next append",
+        repair: "step 4: call `with_revisit`",
+        run: |context| {
+            let mut logs = Log::pair(context)?;
+            for log in &mut logs {
+                log.append()?;
+                log.append()?;
+            }
+            context.retry(|| read_backlog(context, &logs))
+        },
+    },
+    Check {
+        name: "fetch-session-new-error",
+        needs: SESSIONS,
+        sent: "an incremental fetch beyond the end of a partition",
+        expected: "OFFSET_OUT_OF_RANGE (1), as without a session",
+        harm: "A consumer never learns of an error, and stalls",
+        repair: "step 4: use `PartitionRead::failed`",
+        run: |context| {
+            let log = Log::new(context)?;
+            let beyond = Fetch::of([(&log.partition, log.end.saturating_add(1000))]);
+            let is_out_of_range = |fetched: Fetched| match fetched.part(&log.partition) {
+                Some(part) if part.error_code == OffsetOutOfRange.code() => Ok(true),
+                _ => fetched.successful().map(|_| false),
+            };
+            if !context.retry(|| is_out_of_range(log.connect()?.fetch(&beyond)?))? {
+                return Err(Error::Skipped("no fetch gets OFFSET_OUT_OF_RANGE".into()));
+            }
+            context.retry(|| {
+                let (mut session, _) = Session::open(&log, &from_end(&log))?;
+                require(is_out_of_range(session.try_fetch(&beyond)?)?, "no error")
+            })
+        },
+    },
+    Check {
+        name: "fetch-session-wrong-epoch",
+        needs: SESSIONS,
+        sent: "an incremental fetch with a wrong epoch, which may wait for 20 s",
+        expected: "INVALID_FETCH_SESSION_EPOCH (71) at once",
+        harm: "After a lost request, a consumer and its broker disagree on what it fetches",
+        repair: "steps 5 and 6",
+        run: |context| {
+            let log = Log::new(context)?;
+            context.retry(|| {
+                let (mut session, _) = Session::open(&log, &from_start(&log))?;
+                session.epoch += 5;
+                require_session_error(&mut session, &log)
+            })
+        },
+    },
+    Check {
+        name: "fetch-session-closed",
+        needs: SESSIONS,
+        sent: "an incremental fetch of a session that was closed, which may wait for 20 s",
+        expected: "FETCH_SESSION_ID_NOT_FOUND (70) at once",
+        harm: "After an eviction or a restart, a consumer stalls",
+        repair: "steps 5 and 6",
+        run: |context| {
+            let log = Log::new(context)?;
+            context.retry(|| {
+                let (mut session, _) = Session::open(&log, &from_start(&log))?;
+                session.close()?;
+                require_session_error(&mut session, &log)
+            })
+        },
+    },
+    Check {
+        name: "fetch-session-reopened",
+        needs: SESSIONS,
+        sent: "a fetch with the id of a live session, and the epoch 0",
+        expected: "a full response, also with an idle partition",
+        harm: "Java's consumer rejects the response, and cannot recover from an error",
+        repair: "steps 2 and 6",
+        run: |context| {
+            let log = Log::new(context)?;
+            context.retry(|| {
+                let (mut session, opened) = Session::open(&log, &from_end(&log))?;
+                if opened.part(&log.partition).is_none() {
+                    return Err(Error::Unexpected("a first response without the partition".into()));
+                }
+                let fetched = session.reopen(&from_end(&log))?;
+                require(fetched.part(&log.partition).is_some(), "a response without it")
+            })
+        },
+    },
+    Check {
+        name: "fetch-session-idle",
+        needs: SESSIONS,
+        sent: "incremental fetches of a partition without news",
+        expected: "responses that leave it out",
+        harm: "Each response has all partitions, so the session saves nothing",
+        repair: "step 6",
+        run: |context| {
+            let log = Log::new(context)?;
+            context.retry(|| {
+                let (mut session, _) = Session::open(&log, &from_end(&log))?;
+                for _ in 0..TRIES {
+                    if session.fetch(&Fetch::default())?.part(&log.partition).is_none() {
+                        return Ok(());
+                    }
+                }
+                require(false, format!("it in each of {TRIES} responses"))
+            })
+        },
+    },
+    Check {
+        name: "fetch-session-high-watermark",
+        needs: SESSIONS,
+        sent: "a batch, and an incremental fetch that skips it",
+        expected: "the new high watermark, although there are no records",
+        harm: "A consumer reports a wrong lag",
+        repair: "step 6: respond with each included partition",
+        run: |context| {
+            let mut log = Log::new(context)?;
+            context.retry(|| {
+                let (mut session, _) = Session::open(&log, &from_end(&log))?;
+                log.append()?;
+                for _ in 0..TRIES {
+                    let fetched = session.fetch(&from_end(&log))?;
+                    if fetched.part(&log.partition).is_some_and(|it| it.high_watermark >= log.end) {
+                        return Ok(());
+                    }
+                }
+                require(false, format!("{TRIES} responses without it"))
+            })
+        },
+    },
+    Check {
+        name: "fetch-session-recreated",
+        needs: &[Need::Api(ApiKey::Fetch, 13), Need::Api(ApiKey::DeleteTopics, 0)],
+        sent: "incremental fetches of a topic that was deleted, and created again with records",
+        expected: "UNKNOWN_TOPIC_ID (100) or INCONSISTENT_TOPIC_ID (103)",
+        harm: "A consumer reads the new topic from its old offset on, or stalls",
+        repair: "step 3: compare the log's topic id",
+        run: |context| {
+            let old = Log::new(context)?;
+            let topic = old.partition.topic.clone().with_id()?;
+            let (mut session, _) = context.retry(|| Session::open(&old, &from_end(&old)))?;
+            let mut new = Log::of(context, topic.recreate(context)?.partition(0))?;
+            new.append()?;
+            let fails = || match session.fetch(&Fetch::default()) {
+                Ok(fetched) => {
+                    let has_records = !fetched.records(&old.partition).is_empty();
+                    require(!has_records, "records of the new topic").map(|()| false)
+                }
+                Err(Error::Retriable(_)) => Ok(true),
+                Err(error) => Err(error),
+            };
+            context.until("responses without an error", fails).blamed()
+        },
+    },
+];
+
+fn from_start(log: &Log<'_>) -> Fetch {
+    Fetch::of([(&log.partition, log.start)])
+}
+
+fn from_end(log: &Log<'_>) -> Fetch {
+    Fetch::of([(&log.partition, log.end)])
+}
+
+/// None of these fetches has to wait.
+fn continued_session(log: &Log<'_>) -> Result {
+    let (mut session, _) = Session::open(log, &from_start(log))?;
+    session.fetch(&from_start(log))?;
+    session.fetch(&from_start(log)).map(drop)
+}
+
+/// Sends this fetch, and then fetches that list nothing, until a response has the record.
+fn await_record(session: &mut Session<'_>, log: &Log<'_>, offset: i64, mut fetch: Fetch) -> Result {
+    let arrives = || {
+        let fetched = session.fetch(&fetch)?;
+        fetch.listed.clear();
+        Ok(fetched.has(&log.partition, offset))
+    };
+    log.context().until("responses without that record", arrives).blamed()
+}
+
+/// Reads both logs to their ends. As a client does, it lists only the positions that have moved.
+fn read_backlog(context: &Context, logs: &[Log<'_>; 2]) -> Result {
+    let [first, second] = logs;
+    let both = Fetch::of([(&first.partition, first.start), (&second.partition, second.start)]);
+    let mut positions = both.listed.clone();
+    let mut fetch = Fetch { max_bytes: Some(1), ..both };
+    let (mut session, mut fetched) = Session::open(first, &fetch)?;
+    if positions.iter().all(|(partition, _)| fetched.records(partition).is_empty()) {
+        return Err(Error::Retriable("first responses without records".into()));
+    }
+    let is_read = || {
+        fetch.listed.clear();
+        for (partition, position) in &mut positions {
+            if let Some(last) = fetched.records(partition).last() {
+                *position = last.offset.saturating_add(1);
+                fetch.listed.push((partition.clone(), *position));
+            }
+        }
+        if positions.iter().zip(logs).all(|((_, position), log)| *position >= log.end) {
+            return Ok(true);
+        }
+        fetched = session.fetch(&fetch)?;
+        Ok(false)
+    };
+    context.until("responses without the remaining batches", is_read).blamed()
+}
+
+/// Clients treat the two errors alike: they open a new session.
+fn require_session_error(session: &mut Session<'_>, log: &Log<'_>) -> Result {
+    let start = Instant::now();
+    let code = session.try_fetch(&Fetch { max_wait: LONG_WAIT, ..from_start(log) })?.error_code;
+    if ![FetchSessionIdNotFound, InvalidFetchSessionEpoch].iter().any(|it| it.code() == code) {
+        success("Fetch", code).blamed()?;
+        return require(false, "no error");
+    }
+    require_before_timeout(start)
+}

@@ -1,0 +1,246 @@
+//! A member of a classic group. It never blocks for other members, so one thread drives several.
+
+use super::connection::Pending;
+use super::{Client, Committer, Connection, Group, Topic, text};
+use crate::error::{Error, Result, name_of, of_response};
+use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::ResponseError::{
+    self, IllegalGeneration, InconsistentGroupProtocol, InvalidSessionTimeout, MemberIdRequired,
+    RebalanceInProgress, UnknownMemberId,
+};
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::leave_group_request::MemberIdentity;
+use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kafka_protocol::messages::{
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupId, HeartbeatRequest,
+    JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
+};
+use kafka_protocol::protocol::{Encodable, StrBytes};
+use std::time::{Duration, Instant};
+
+const PROTOCOL_TYPE: &str = "consumer";
+const PROTOCOL: &str = "range";
+/// The defaults of Kafka's consumer.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
+pub(super) const REBALANCE_TIMEOUT_MS: i32 = 300_000;
+
+#[derive(Default)]
+enum Phase {
+    #[default]
+    Unjoined,
+    Joining(Pending<JoinGroupRequest>),
+    Syncing(Pending<SyncGroupRequest>),
+    Stable,
+}
+
+pub(crate) struct ClassicMember<'a> {
+    client: Client<'a>,
+    pub(crate) state: State,
+}
+
+pub(crate) struct State {
+    group: GroupId,
+    topic: StrBytes,
+    pub(crate) session_timeout: Duration,
+    phase: Phase,
+    pub(crate) committer: Committer,
+    /// The number of members in the last response, which only the leader gets.
+    members: usize,
+    assignment: Bytes,
+    /// When it has last sent a heartbeat, or else its first request.
+    pub(crate) last_heartbeat: Instant,
+}
+
+impl<'a> ClassicMember<'a> {
+    pub(crate) fn new(group: &Group<'a>, topic: &Topic) -> Self {
+        Self::asking(&group.context.address, group, topic)
+    }
+
+    /// A member that asks the broker at this address for its coordinator.
+    pub(crate) fn asking(address: &str, group: &Group<'a>, topic: &Topic) -> Self {
+        let state = State {
+            group: group.id(),
+            topic: text(&topic.name),
+            session_timeout: SESSION_TIMEOUT,
+            phase: Phase::Unjoined,
+            committer: Committer::NO_MEMBER,
+            members: 0,
+            assignment: Bytes::new(),
+            last_heartbeat: Instant::now(),
+        };
+        Self { client: group.client_asking(address), state }
+    }
+
+    /// Drives the members until they share a generation that has no other member.
+    pub(crate) fn form_group(members: &mut [&mut Self]) -> Result {
+        let Some(context) = members.first().map(|it| it.client.context) else { return Ok(()) };
+        context.retry(|| {
+            // Each member must go on, since the others may wait for it.
+            let polls: Vec<Result> = members.iter_mut().map(|member| member.poll()).collect();
+            let (retriable, others): (Vec<Result>, Vec<Result>) =
+                polls.into_iter().partition(|it| matches!(it, Err(Error::Retriable(_))));
+            others.into_iter().chain(retriable).collect::<Result>()?;
+            let states = || members.iter().map(|member| &member.state);
+            let generations: Vec<i32> = states().map(|it| it.committer.epoch).collect();
+            let listed: usize = states().map(|it| it.members).sum();
+            let leaders = states().filter(|it| it.members > 0).count();
+            if generations.iter().min() != generations.iter().max() || leaders != 1 {
+                let came = format!("{leaders} leaders, and the generations {generations:?}");
+                return Err(Error::Retriable(came));
+            }
+            if listed != members.len() {
+                return Err(Error::Retriable(format!("a group of {listed} members")));
+            }
+            Ok(())
+        })
+    }
+
+    /// Takes the next step. Succeeds if the member is stable, and else returns a retriable error.
+    pub(crate) fn poll(&mut self) -> Result {
+        let awaited = self.client.attempt(|connection| self.state.step(connection));
+        if awaited.is_err() && !matches!(self.state.phase, Phase::Stable) {
+            // The response is lost with its connection.
+            self.state.phase = Phase::Unjoined;
+        }
+        awaited?.map_or(Ok(()), |came| Err(Error::Retriable(came)))
+    }
+
+    /// Whether the member has the assignment that the leader has made for it.
+    pub(crate) fn has_own_assignment(&self) -> Result<bool> {
+        Ok(self.state.assignment == assignment_for(&self.state.committer.member_id)?)
+    }
+}
+
+/// What keeps a member from being stable, if anything.
+type Obstacle = Option<String>;
+
+impl State {
+    fn step(&mut self, connection: &mut Connection<'_>) -> Result<Obstacle> {
+        let is_ready = || connection.responds_within(Duration::from_millis(20));
+        let (api, code) = match &self.phase {
+            Phase::Unjoined => {
+                let version = connection.highest::<JoinGroupRequest>()?;
+                self.phase = Phase::Joining(connection.send(version, &self.join_request()?)?);
+                return self.step(connection);
+            }
+            Phase::Joining(_) if !is_ready() => return Ok(Some("no response to JoinGroup".into())),
+            Phase::Syncing(_) if !is_ready() => return Ok(Some("no response to SyncGroup".into())),
+            Phase::Joining(pending) => {
+                let response = connection.receive(pending)?;
+                if response.error_code == 0 {
+                    self.sync(connection, response)?;
+                    return self.step(connection);
+                }
+                if response.error_code == MemberIdRequired.code() {
+                    self.committer.member_id = response.member_id;
+                }
+                ("JoinGroup", response.error_code)
+            }
+            Phase::Syncing(pending) => {
+                let response = connection.receive(pending)?;
+                self.assignment = response.assignment;
+                ("SyncGroup", response.error_code)
+            }
+            Phase::Stable => {
+                let request = HeartbeatRequest::default()
+                    .with_group_id(self.group.clone())
+                    .with_member_id(self.committer.member_id.clone())
+                    .with_generation_id(self.committer.epoch);
+                self.last_heartbeat = Instant::now();
+                let version = connection.highest::<HeartbeatRequest>()?;
+                ("Heartbeat", connection.call(version, &request)?.error_code)
+            }
+        };
+        self.react(api, ResponseError::try_from_code(code))
+    }
+
+    fn react(&mut self, api: &str, error: Option<ResponseError>) -> Result<Obstacle> {
+        let Some(error) = error else {
+            self.phase = Phase::Stable;
+            return Ok(None);
+        };
+        match error {
+            UnknownMemberId => self.committer = Committer::NO_MEMBER,
+            MemberIdRequired | IllegalGeneration | RebalanceInProgress => {}
+            // These follow from the broker's configs.
+            InvalidSessionTimeout | InconsistentGroupProtocol => {
+                return Err(Error::Skipped(format!("a join gets {}", name_of(error))));
+            }
+            _ => return Err(of_response(api, error)),
+        }
+        self.phase = Phase::Unjoined;
+        Ok(Some(of_response(api, error).to_string()))
+    }
+
+    fn join_request(&self) -> Result<JoinGroupRequest> {
+        let subscription =
+            ConsumerProtocolSubscription::default().with_topics(vec![self.topic.clone()]);
+        let protocol = JoinGroupRequestProtocol::default()
+            .with_name(PROTOCOL.into())
+            .with_metadata(versioned(&subscription)?);
+        Ok(JoinGroupRequest::default()
+            .with_group_id(self.group.clone())
+            .with_member_id(self.committer.member_id.clone())
+            .with_session_timeout_ms(self.session_timeout.as_millis().try_into().unwrap_or(i32::MAX))
+            .with_rebalance_timeout_ms(REBALANCE_TIMEOUT_MS)
+            .with_protocol_type(PROTOCOL_TYPE.into())
+            .with_protocols(vec![protocol]))
+    }
+
+    fn sync(&mut self, connection: &mut Connection<'_>, joined: JoinGroupResponse) -> Result {
+        let members = if joined.leader == joined.member_id { joined.members } else { Vec::new() };
+        self.members = members.len();
+        self.committer = Committer { member_id: joined.member_id, epoch: joined.generation_id };
+        let assignments = members.into_iter().map(|member| {
+            let assignment = SyncGroupRequestAssignment::default()
+                .with_assignment(assignment_for(&member.member_id)?);
+            Ok(assignment.with_member_id(member.member_id))
+        });
+        let request = SyncGroupRequest::default()
+            .with_group_id(self.group.clone())
+            .with_member_id(self.committer.member_id.clone())
+            .with_generation_id(self.committer.epoch)
+            .with_protocol_type(Some(PROTOCOL_TYPE.into()))
+            .with_protocol_name(Some(PROTOCOL.into()))
+            .with_assignments(assignments.collect::<Result<_>>()?);
+        let version = connection.highest::<SyncGroupRequest>()?;
+        self.phase = Phase::Syncing(connection.send(version, &request)?);
+        Ok(())
+    }
+
+    fn leave(&self, connection: &mut Connection<'_>) -> Result {
+        let version = connection.highest::<LeaveGroupRequest>()?;
+        let request = LeaveGroupRequest::default().with_group_id(self.group.clone());
+        let member_id = self.committer.member_id.clone();
+        let request = if version < 3 {
+            request.with_member_id(member_id)
+        } else {
+            request.with_members(vec![MemberIdentity::default().with_member_id(member_id)])
+        };
+        connection.call(version, &request).map(drop)
+    }
+}
+
+impl Drop for ClassicMember<'_> {
+    fn drop(&mut self) {
+        // Only an empty group can be deleted. The member's connection may wait for a response.
+        if !self.state.committer.member_id.is_empty() {
+            self.client.context.close(|| self.state.leave(&mut self.client.connect()?));
+        }
+    }
+}
+
+/// An assignment without partitions, whose user data shows which member it is for.
+fn assignment_for(member_id: &StrBytes) -> Result<Bytes> {
+    versioned(&ConsumerProtocolAssignment::default().with_user_data(Some(member_id.clone().into())))
+}
+
+/// A message of the consumer protocol follows its version.
+fn versioned(message: &impl Encodable) -> Result<Bytes> {
+    const VERSION: i16 = 3;
+    let mut bytes = BytesMut::new();
+    bytes.put_i16(VERSION);
+    let encoded = message.encode(&mut bytes, VERSION);
+    encoded.map_err(|error| Error::Unrelated(format!("a member that cannot be encoded: {error}")))?;
+    Ok(bytes.freeze())
+}

@@ -1,0 +1,227 @@
+//! One connection: its versions, and frames in bounded time and memory.
+
+use super::requests::Request;
+use crate::context::Context;
+use crate::error::{Error, Result, success};
+use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::{
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader,
+};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
+use std::fmt::Display;
+use std::io::{self, ErrorKind, Read, Write};
+use std::marker::PhantomData;
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::ops::RangeInclusive;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// The checks write a few small records, so a right response is far smaller.
+const MAX_RESPONSE_BYTES: usize = 256 << 10;
+const CLIENT_ID: &str = env!("CARGO_PKG_NAME");
+
+/// The versions that a broker lists.
+#[derive(Default)]
+pub(crate) struct Versions(Vec<ApiVersion>);
+
+impl Versions {
+    /// The versions in `wanted` that the broker has. Without any, the check is skipped.
+    pub(super) fn common(
+        &self,
+        key: ApiKey,
+        wanted: RangeInclusive<i16>,
+    ) -> Result<RangeInclusive<i16>> {
+        let Some(listed) = self.0.iter().find(|it| it.api_key == key as i16) else {
+            return Err(Error::Skipped(format!("the broker has no {key:?}")));
+        };
+        let ApiVersion { min_version: min, max_version: max, .. } = *listed;
+        let oldest = *wanted.start().max(&key.valid_versions().min);
+        let newest = *wanted.end().min(&key.valid_versions().max);
+        let common = min.max(oldest)..=max.min(newest);
+        if common.is_empty() {
+            let needs = format!("it needs {key:?} {oldest} to {newest}");
+            return Err(Error::Skipped(format!("{needs}, and the broker has {min} to {max}")));
+        }
+        Ok(common)
+    }
+
+    pub(crate) fn highest(&self, key: ApiKey, wanted: RangeInclusive<i16>) -> Result<i16> {
+        Ok(*self.common(key, wanted)?.end())
+    }
+}
+
+/// A request whose response has not been read. Responses are read in the order of their requests.
+#[must_use]
+pub(crate) struct Pending<R> {
+    correlation_id: i32,
+    pub(super) version: i16,
+    request: PhantomData<R>,
+}
+
+pub(crate) struct Connection<'a> {
+    pub(super) context: &'a Context,
+    pub(crate) versions: Versions,
+    stream: TcpStream,
+    correlation_id: i32,
+}
+
+impl<'a> Connection<'a> {
+    pub(crate) fn open(context: &'a Context, address: &str) -> Result<Self> {
+        let stream = connect(address, context.deadline())
+            .map_err(|error| Error::Retriable(format!("no connection to {address} ({error})")))?;
+        let mut connection =
+            Self { context, versions: Versions::default(), stream, correlation_id: 0 };
+        connection.versions = connection.negotiate()?;
+        Ok(connection)
+    }
+
+    fn negotiate(&mut self) -> Result<Versions> {
+        let request = ApiVersionsRequest::default()
+            .with_client_software_name(CLIENT_ID.into())
+            .with_client_software_version(env!("CARGO_PKG_VERSION").into());
+        // Version 3 is that of librdkafka. Later ones add nothing that a check needs.
+        let pending = self.send(3, &request)?;
+        let body = self.receive_body(&pending)?;
+        let unsupported = ResponseError::UnsupportedVersion.code().to_be_bytes();
+        let response: ApiVersionsResponse = if body.starts_with(&unsupported) {
+            self.call(0, &ApiVersionsRequest::default())?
+        } else {
+            decode(body, &pending)?
+        };
+        success("ApiVersions", response.error_code)?;
+        Ok(Versions(response.api_keys))
+    }
+
+    /// The highest version in `wanted` that both sides have.
+    pub(super) fn version<R: Request>(&self, wanted: RangeInclusive<i16>) -> Result<i16> {
+        self.versions.highest(R::KEY, *wanted.start()..=R::VERSIONS.max.min(*wanted.end()))
+    }
+
+    pub(super) fn highest<R: Request>(&self) -> Result<i16> {
+        self.version::<R>(0..=i16::MAX)
+    }
+
+    pub(super) fn call<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response> {
+        let pending = self.send(version, request)?;
+        self.receive(&pending)
+    }
+
+    pub(super) fn send<R: Request>(&mut self, version: i16, request: &R) -> Result<Pending<R>> {
+        let key = R::KEY;
+        self.correlation_id += 1;
+        let header = RequestHeader::default()
+            .with_request_api_key(key as i16)
+            .with_request_api_version(version)
+            .with_correlation_id(self.correlation_id)
+            .with_client_id(Some(CLIENT_ID.into()));
+        let mut message = BytesMut::new();
+        let encoded = header.encode(&mut message, R::header_version(version));
+        // A request can repeat a value of the broker's, such as a member id of any length.
+        encoded.and_then(|()| request.encode(&mut message, version)).map_err(|error| {
+            Error::Unrelated(format!("a value that {key:?} {version} cannot carry ({error})"))
+        })?;
+        let mut frame = Vec::new();
+        frame.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
+        frame.put(message);
+        let timeout = self.stream.set_write_timeout(Some(time_until(self.context.deadline())));
+        timeout.and_then(|()| self.stream.write_all(&frame)).map_err(|_| closed(key))?;
+        Ok(Pending { correlation_id: self.correlation_id, version, request: PhantomData })
+    }
+
+    /// Whether a response begins to arrive within this time, or the connection ends.
+    pub(crate) fn responds_within(&self, time: Duration) -> bool {
+        let deadline = self.context.deadline().min(Instant::now() + time);
+        let timeout = self.stream.set_read_timeout(Some(time_until(deadline)));
+        !timeout.and_then(|()| self.stream.peek(&mut [0])).is_err_and(|it| is_timeout(&it))
+    }
+
+    pub(super) fn receive<R: Request>(&mut self, pending: &Pending<R>) -> Result<R::Response> {
+        decode(self.receive_body(pending)?, pending)
+    }
+
+    fn receive_body<R: Request>(&mut self, pending: &Pending<R>) -> Result<Bytes> {
+        let deadline = self.context.deadline();
+        let mut prefix = [0; 4];
+        self.read(&mut prefix, R::KEY, deadline)?;
+        let length = usize::try_from(u32::from_be_bytes(prefix)).unwrap_or(usize::MAX);
+        if length > MAX_RESPONSE_BYTES {
+            let start = prefix.escape_ascii();
+            return Err(undecodable(pending, format!("\"{start}\" announces {length} bytes")));
+        }
+        let mut frame = vec![0; length];
+        self.read(&mut frame, R::KEY, deadline)?;
+        let mut frame = Bytes::from(frame);
+        let header = ResponseHeader::decode(&mut frame, R::Response::header_version(pending.version));
+        let id = header.map_err(|error| undecodable(pending, error))?.correlation_id;
+        if id != pending.correlation_id {
+            let problem = format!("its correlation id is {id}, not {}", pending.correlation_id);
+            return Err(undecodable(pending, problem));
+        }
+        Ok(frame)
+    }
+
+    /// Fills the buffer. The deadline also holds if the broker sends one byte at a time.
+    fn read(&mut self, mut buffer: &mut [u8], key: ApiKey, deadline: Instant) -> Result {
+        while !buffer.is_empty() {
+            if Instant::now() >= deadline {
+                return Err(self.context.timed_out(deadline, &format!("no response to {key:?}")));
+            }
+            let timeout = self.stream.set_read_timeout(Some(time_until(deadline)));
+            match timeout.and_then(|()| self.stream.read(buffer)) {
+                Ok(count @ 1..) => buffer = buffer.split_at_mut(count).1,
+                Err(error) if is_timeout(&error) => {}
+                Ok(0) | Err(_) => return Err(closed(key)),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Tries each address of the name, and gives each a share of the time.
+fn connect(address: &str, deadline: Instant) -> io::Result<TcpStream> {
+    let addresses = look_up(address, deadline)?;
+    let mut result = Err(io::Error::other("the name has no address"));
+    for (tried, address) in addresses.iter().enumerate() {
+        let left = u32::try_from(addresses.len() - tried).unwrap_or(u32::MAX);
+        result = result.or_else(|_| TcpStream::connect_timeout(address, time_until(deadline) / left));
+    }
+    let stream = result?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+fn look_up(address: &str, deadline: Instant) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(address) = address.parse() {
+        return Ok(vec![address]);
+    }
+    // The system's resolver takes no timeout.
+    let (sender, found) = mpsc::channel();
+    let address = address.to_owned();
+    thread::Builder::new().spawn(move || sender.send(address.to_socket_addrs().map(Vec::from_iter)))?;
+    found.recv_timeout(time_until(deadline)).map_err(|_| ErrorKind::TimedOut)?
+}
+
+/// Sockets refuse a timeout of zero.
+fn time_until(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
+}
+
+fn is_timeout(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted)
+}
+
+fn closed(key: ApiKey) -> Error {
+    Error::Retriable(format!("a closed connection in place of the response to {key:?}"))
+}
+
+fn decode<R: Request>(mut body: Bytes, pending: &Pending<R>) -> Result<R::Response> {
+    R::Response::decode(&mut body, pending.version).map_err(|error| undecodable(pending, error))
+}
+
+fn undecodable<R: Request>(pending: &Pending<R>, problem: impl Display) -> Error {
+    let request = format!("{:?} {}", R::KEY, pending.version);
+    Error::Unrelated(format!("a response to {request} that cannot be decoded: {problem}"))
+}

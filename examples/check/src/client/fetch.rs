@@ -1,0 +1,250 @@
+//! Fetches, with and without a session.
+
+use super::connection::Pending;
+use super::{Connection, Log, Partition, topic_name};
+use crate::error::{Error, Result, success};
+use bytes::{Buf, Bytes};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use kafka_protocol::messages::fetch_response::FetchableTopicResponse;
+use kafka_protocol::messages::{ApiKey, FetchRequest};
+use kafka_protocol::records::{Compression, RecordBatchDecoder};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+const FIRST_WITH_SESSIONS: i16 = 7;
+const FIRST_WITH_TOPIC_IDS: i16 = 13;
+/// The session epoch of a request that opens a session, and of one that wants none.
+const INITIAL_EPOCH: i32 = 0;
+const FINAL_EPOCH: i32 = -1;
+
+#[derive(Clone)]
+pub(crate) struct Fetch {
+    /// Each partition with its fetch offset.
+    pub(crate) listed: Vec<(Partition, i64)>,
+    pub(crate) forgotten: Option<Partition>,
+    pub(crate) max_wait: Duration,
+    /// A limit for the response and for each partition, in place of the clients' defaults.
+    pub(crate) max_bytes: Option<i32>,
+    pub(crate) is_read_committed: bool,
+    /// Whether to use the broker's oldest version, and not its newest.
+    pub(crate) is_oldest: bool,
+}
+
+impl Default for Fetch {
+    fn default() -> Self {
+        Self {
+            listed: Vec::new(),
+            forgotten: None,
+            max_wait: Duration::from_millis(500),
+            max_bytes: None,
+            is_read_committed: false,
+            is_oldest: false,
+        }
+    }
+}
+
+impl Fetch {
+    pub(crate) fn of<const N: usize>(listed: [(&Partition, i64); N]) -> Self {
+        Self { listed: listed.map(|(it, offset)| (it.clone(), offset)).into(), ..Self::default() }
+    }
+
+    fn request(&self, session_id: i32, session_epoch: i32) -> FetchRequest {
+        let mut topics: Vec<FetchTopic> = Vec::new();
+        for (Partition { topic, index }, offset) in &self.listed {
+            let partition = FetchPartition::default()
+                .with_partition(*index)
+                .with_fetch_offset(*offset)
+                .with_partition_max_bytes(self.max_bytes.unwrap_or(1 << 20));
+            match topics.last_mut().filter(|it| it.topic.0 == *topic.name) {
+                Some(listed) => listed.partitions.push(partition),
+                None => topics.push(
+                    FetchTopic::default()
+                        .with_topic(topic_name(&topic.name))
+                        .with_topic_id(topic.id)
+                        .with_partitions(vec![partition]),
+                ),
+            }
+        }
+        let forgotten = self.forgotten.iter().map(|Partition { topic, index }| {
+            ForgottenTopic::default()
+                .with_topic(topic_name(&topic.name))
+                .with_topic_id(topic.id)
+                .with_partitions(vec![*index])
+        });
+        FetchRequest::default()
+            .with_max_wait_ms(self.max_wait.as_millis().try_into().unwrap_or(i32::MAX))
+            .with_min_bytes(1)
+            .with_max_bytes(self.max_bytes.unwrap_or(50 << 20))
+            .with_isolation_level(self.is_read_committed.into())
+            .with_session_id(session_id)
+            .with_session_epoch(session_epoch)
+            .with_topics(topics)
+            .with_forgotten_topics_data(forgotten.collect())
+    }
+
+    fn versions(&self) -> RangeInclusive<i16> {
+        let first = self.listed.first();
+        first.map_or(0..=i16::MAX, |(it, _)| it.topic.versions(FIRST_WITH_TOPIC_IDS))
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Record {
+    pub(crate) offset: i64,
+    pub(crate) value: String,
+}
+
+/// What a response has of one partition.
+pub(crate) struct Part {
+    /// The topic, without its partitions. Its name or its id is empty, by the version.
+    topic: FetchableTopicResponse,
+    index: i32,
+    pub(crate) error_code: i16,
+    pub(crate) high_watermark: i64,
+    records: Vec<Record>,
+}
+
+pub(crate) struct Fetched {
+    pub(crate) error_code: i16,
+    session_id: i32,
+    parts: Vec<Part>,
+}
+
+impl Fetched {
+    pub(crate) fn part(&self, Partition { topic, index }: &Partition) -> Option<&Part> {
+        let is_topic = |it: &FetchableTopicResponse| {
+            it.topic.0 == *topic.name || (it.topic_id == topic.id && !topic.id.is_nil())
+        };
+        self.parts.iter().find(|it| it.index == *index && is_topic(&it.topic))
+    }
+
+    pub(crate) fn records(&self, partition: &Partition) -> &[Record] {
+        self.part(partition).map_or(&[], |it| &it.records)
+    }
+
+    pub(crate) fn has(&self, partition: &Partition, offset: i64) -> bool {
+        self.records(partition).iter().any(|it| it.offset == offset)
+    }
+
+    /// Fails if the response or one of its partitions has an error.
+    pub(crate) fn successful(self) -> Result<Self> {
+        success("Fetch", self.error_code)?;
+        self.parts.iter().try_for_each(|it| success("Fetch", it.error_code))?;
+        Ok(self)
+    }
+}
+
+impl Connection<'_> {
+    /// Fetches without a session.
+    pub(crate) fn fetch(&mut self, fetch: &Fetch) -> Result<Fetched> {
+        let pending = self.send_fetch(fetch)?;
+        self.fetched(&pending)
+    }
+
+    pub(crate) fn send_fetch(&mut self, fetch: &Fetch) -> Result<Pending<FetchRequest>> {
+        let (oldest, newest) = self.versions.common(ApiKey::Fetch, fetch.versions())?.into_inner();
+        self.send(if fetch.is_oldest { oldest } else { newest }, &fetch.request(0, FINAL_EPOCH))
+    }
+
+    pub(crate) fn fetched(&mut self, pending: &Pending<FetchRequest>) -> Result<Fetched> {
+        let response = self.receive(pending)?;
+        let mut parts = Vec::new();
+        for mut topic in response.responses {
+            for partition in std::mem::take(&mut topic.partitions) {
+                parts.push(Part {
+                    topic: topic.clone(),
+                    index: partition.partition_index,
+                    error_code: partition.error_code,
+                    high_watermark: partition.high_watermark,
+                    records: decode_records(partition.records.unwrap_or_default())?,
+                });
+            }
+        }
+        Ok(Fetched { error_code: response.error_code, session_id: response.session_id, parts })
+    }
+}
+
+fn decode_records(mut bytes: Bytes) -> Result<Vec<Record>> {
+    let undecodable = |error| Error::Unrelated(format!("a batch that cannot be decoded: {error}"));
+    let mut records = Vec::new();
+    // A batch begins with its offset and its length. Kafka may end a response with a part of one.
+    while let Some(length) = bytes.get(8..12).map(|mut it| it.get_u32())
+        && let Some(size) = usize::try_from(length).ok().and_then(|it| it.checked_add(12))
+        && size <= bytes.len()
+    {
+        let mut batch = bytes.split_to(size);
+        let headers = RecordBatchDecoder::decode_batch_info(&mut batch.clone());
+        if headers.map_err(undecodable)?.iter().any(|it| it.compression != Compression::None) {
+            return Err(Error::Skipped("the broker compresses what it stores".into()));
+        }
+        let decoded = RecordBatchDecoder::decode(&mut batch).map_err(undecodable)?.records;
+        records.extend(decoded.into_iter().filter(|it| !it.control).map(|record| Record {
+            offset: record.offset,
+            value: String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned(),
+        }));
+    }
+    Ok(records)
+}
+
+/// A fetch session on a connection of its own. After a retriable error a client opens a new one.
+pub(crate) struct Session<'a> {
+    connection: Connection<'a>,
+    version: i16,
+    id: i32,
+    /// The epoch of the next request.
+    pub(crate) epoch: i32,
+}
+
+impl<'a> Session<'a> {
+    /// Opens a session at the leader of `log`. Returns the first response too.
+    pub(crate) fn open(log: &Log<'a>, fetch: &Fetch) -> Result<(Self, Fetched)> {
+        let connection = log.connect()?;
+        let version =
+            connection.version::<FetchRequest>(FIRST_WITH_SESSIONS..=*fetch.versions().end())?;
+        let mut session = Self { connection, version, id: 0, epoch: INITIAL_EPOCH };
+        let fetched = session.reopen(fetch)?;
+        Ok((session, fetched))
+    }
+
+    /// Replaces the session by a full fetch, as a client does after an error.
+    pub(crate) fn reopen(&mut self, fetch: &Fetch) -> Result<Fetched> {
+        self.epoch = INITIAL_EPOCH;
+        let fetched = self.try_fetch(fetch)?.successful()?;
+        self.id = fetched.session_id;
+        if self.id == 0 {
+            return Err(Error::Skipped("the broker opens no fetch session".into()));
+        }
+        Ok(fetched)
+    }
+
+    /// An incremental fetch, which must have no error.
+    pub(crate) fn fetch(&mut self, fetch: &Fetch) -> Result<Fetched> {
+        let fetched = self.try_fetch(fetch)?.successful()?;
+        // With the id 0 a broker ends a session.
+        if fetched.session_id != self.id {
+            let came = format!("the session id {} in place of {}", fetched.session_id, self.id);
+            return Err(Error::Retriable(came));
+        }
+        Ok(fetched)
+    }
+
+    /// An incremental fetch, whose response may have errors.
+    pub(crate) fn try_fetch(&mut self, fetch: &Fetch) -> Result<Fetched> {
+        let pending = self.connection.send(self.version, &fetch.request(self.id, self.epoch))?;
+        self.epoch += 1;
+        self.connection.fetched(&pending)
+    }
+
+    /// Closes the session on the broker. Later requests still name it.
+    pub(crate) fn close(&mut self) -> Result {
+        self.connection.call(self.version, &Fetch::default().request(self.id, FINAL_EPOCH))?;
+        Ok(())
+    }
+}
+
+impl Drop for Session<'_> {
+    fn drop(&mut self) {
+        // A broker whose cache is full of abandoned sessions would refuse those of later runs.
+        self.connection.context.close(|| self.close());
+    }
+}

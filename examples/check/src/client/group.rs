@@ -1,0 +1,201 @@
+//! A group as an admin client sees it: its offsets, its config and its deletion.
+
+use super::connection::Pending;
+use super::{Client, Connection, Target, Topic, text, topic_name};
+use crate::context::{Context, Event, Resource};
+use crate::error::{Error, Result, entry, of_response, success};
+use kafka_protocol::ResponseError::{self, GroupIdNotFound};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
+use kafka_protocol::messages::{
+    DeleteGroupsRequest, GroupId, IncrementalAlterConfigsRequest, OffsetCommitRequest,
+    OffsetFetchRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+
+const FIRST_WITH_TOPIC_IDS: i16 = 10;
+const GROUP_RESOURCE: i8 = 32;
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+
+/// The member that a commit names.
+#[derive(Clone)]
+pub(crate) struct Committer {
+    pub(crate) member_id: StrBytes,
+    /// Its generation, or its member epoch.
+    pub(crate) epoch: i32,
+}
+
+impl Committer {
+    /// A consumer that assigns partitions to itself.
+    pub(crate) const NO_MEMBER: Self = Self { member_id: StrBytes::new(), epoch: -1 };
+}
+
+/// Offsets are those of a topic's partition 0.
+pub(crate) struct Group<'a> {
+    pub(super) context: &'a Context,
+    name: String,
+}
+
+impl<'a> Group<'a> {
+    pub(crate) fn new(context: &'a Context) -> Self {
+        let name = context.new_name();
+        context.notify(Event::Uses(Resource::Group(name.clone())));
+        Self { context, name }
+    }
+
+    pub(super) fn id(&self) -> GroupId {
+        text(&self.name).into()
+    }
+
+    /// A client of the coordinator that the broker at this address names.
+    pub(super) fn client_asking(&self, address: &str) -> Client<'a> {
+        let target = Target::Coordinator { group: self.name.clone(), asking: address.to_owned() };
+        Client::new(self.context, target)
+    }
+
+    pub(super) fn client(&self) -> Client<'a> {
+        self.client_asking(&self.context.address)
+    }
+
+    pub(crate) fn connect(&self) -> Result<Connection<'a>> {
+        self.context.retry(|| self.client().connect())
+    }
+
+    pub(crate) fn send_commit(
+        &self,
+        connection: &mut Connection<'_>,
+        committer: &Committer,
+        topic: &Topic,
+        offset: i64,
+    ) -> Result<Pending<OffsetCommitRequest>> {
+        let version =
+            connection.version::<OffsetCommitRequest>(topic.versions(FIRST_WITH_TOPIC_IDS))?;
+        let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+        let topic = OffsetCommitRequestTopic::default()
+            .with_name(topic_name(&topic.name))
+            .with_topic_id(topic.id)
+            .with_partitions(vec![partition]);
+        let request = OffsetCommitRequest::default()
+            .with_group_id(self.id())
+            .with_member_id(committer.member_id.clone())
+            .with_generation_id_or_member_epoch(committer.epoch)
+            .with_topics(vec![topic]);
+        connection.send(version, &request)
+    }
+
+    /// Commits, and retries after retriable errors. Returns any other error of the response.
+    pub(crate) fn try_commit(
+        &self,
+        committer: &Committer,
+        topic: &Topic,
+        offset: i64,
+    ) -> Result<Option<ResponseError>> {
+        self.client().retry(|connection| {
+            let pending = self.send_commit(connection, committer, topic, offset)?;
+            match connection.commit_error(&pending)? {
+                Some(error) if error.is_retriable() => Err(of_response("OffsetCommit", error)),
+                error => Ok(error),
+            }
+        })
+    }
+
+    pub(crate) fn commit(&self, committer: &Committer, topic: &Topic, offset: i64) -> Result {
+        let error = self.try_commit(committer, topic, offset)?;
+        error.map_or(Ok(()), |error| Err(of_response("OffsetCommit", error)))
+    }
+
+    /// The committed offset, or -1 if there is none.
+    pub(crate) fn offset(&self, topic: &Topic) -> Result<i64> {
+        self.client().retry(|connection| {
+            let version =
+                connection.version::<OffsetFetchRequest>(topic.versions(FIRST_WITH_TOPIC_IDS))?;
+            let response = connection.call(version, &self.offset_request(topic, version))?;
+            let group_errors = response.groups.iter().map(|group| group.error_code);
+            match group_errors.chain([response.error_code]).find(|&code| code != 0) {
+                Some(code) if code == GroupIdNotFound.code() => return Ok(-1),
+                code => success("OffsetFetch", code.unwrap_or(0))?,
+            }
+            let old = response.topics.iter().flat_map(|it| &it.partitions);
+            let new = response.groups.iter().flat_map(|it| &it.topics).flat_map(|it| &it.partitions);
+            let old = old.map(|it| (it.error_code, it.committed_offset));
+            let new = new.map(|it| (it.error_code, it.committed_offset));
+            // Java's consumer takes a partition that is left out for one without an offset.
+            let (code, offset) = old.chain(new).next().unwrap_or((0, -1));
+            success("OffsetFetch", code)?;
+            Ok(offset.max(-1))
+        })
+    }
+
+    fn offset_request(&self, topic: &Topic, version: i16) -> OffsetFetchRequest {
+        let request = OffsetFetchRequest::default();
+        if version < 8 {
+            let topic = OffsetFetchRequestTopic::default()
+                .with_name(topic_name(&topic.name))
+                .with_partition_indexes(vec![0]);
+            return request.with_group_id(self.id()).with_topics(Some(vec![topic]));
+        }
+        let topic = OffsetFetchRequestTopics::default()
+            .with_name(topic_name(&topic.name))
+            .with_topic_id(topic.id)
+            .with_partition_indexes(vec![0]);
+        let group = OffsetFetchRequestGroup::default().with_group_id(self.id());
+        request.with_groups(vec![group.with_topics(Some(vec![topic]))])
+    }
+
+    /// Sets a config of the group, or with `None` removes it. Skips the check if the broker refuses.
+    pub(crate) fn configure(&self, name: &str, value: Option<&str>) -> Result {
+        let config = AlterableConfig::default()
+            .with_name(text(name))
+            .with_config_operation(if value.is_some() { SET } else { DELETE })
+            .with_value(value.map(text));
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(GROUP_RESOURCE)
+            .with_resource_name(text(&self.name))
+            .with_configs(vec![config]);
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        Client::new(self.context, Target::Controller).retry(|connection| {
+            let api = "IncrementalAlterConfigs";
+            let version = connection.highest::<IncrementalAlterConfigsRequest>()?;
+            let code = entry(api, connection.call(version, &request)?.responses)?.error_code;
+            success(api, code).map_err(|error| match error {
+                Error::Unexpected(_) => Error::Skipped(format!("the broker refuses to set {name}")),
+                other => other,
+            })
+        })
+    }
+
+    pub(crate) fn delete(&self) -> Result {
+        self.context.retry(|| delete(self.context, &self.name))
+    }
+}
+
+impl Connection<'_> {
+    pub(crate) fn commit_error(
+        &mut self,
+        pending: &Pending<OffsetCommitRequest>,
+    ) -> Result<Option<ResponseError>> {
+        let partitions = self.receive(pending)?.topics.into_iter().flat_map(|it| it.partitions);
+        Ok(ResponseError::try_from_code(entry("OffsetCommit", partitions)?.error_code))
+    }
+}
+
+/// Makes one attempt. A group that is missing counts as deleted.
+pub(super) fn delete(context: &Context, name: &str) -> Result {
+    let group = Group { context, name: name.to_owned() };
+    group.client().attempt(|connection| {
+        let request = DeleteGroupsRequest::default().with_groups_names(vec![group.id()]);
+        let response = connection.call(connection.highest::<DeleteGroupsRequest>()?, &request)?;
+        match entry("DeleteGroups", response.results)?.error_code {
+            code if code == GroupIdNotFound.code() => Ok(()),
+            code => success("DeleteGroups", code),
+        }
+    })
+}

@@ -1,0 +1,171 @@
+//! A plain Kafka client, whose requests have the values that ordinary clients send.
+
+mod classic;
+mod connection;
+mod consumer;
+mod fetch;
+mod group;
+mod produce;
+mod requests;
+mod topics;
+
+pub(crate) use classic::ClassicMember;
+pub(crate) use connection::{Connection, Versions};
+pub(crate) use consumer::{ConsumerMember, Subscription};
+pub(crate) use fetch::{Fetch, Fetched, Session};
+pub(crate) use group::{Committer, Group};
+pub(crate) use produce::{Batch, Log, Produced, Producer};
+pub(crate) use topics::{Partition, Topic};
+
+use crate::context::{Context, Resource};
+use crate::error::{Error, Result, entry, success};
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{
+    BrokerId, FindCoordinatorRequest, MetadataRequest, MetadataResponse, TopicName,
+};
+use kafka_protocol::protocol::StrBytes;
+
+/// The `timeout_ms` of requests.
+const TIMEOUT_MS: i32 = 30_000;
+
+/// The broker that a request goes to.
+#[derive(Clone)]
+pub(crate) enum Target {
+    /// The one at the address that the user gave.
+    Bootstrap,
+    /// The one that takes the requests which change topics.
+    Controller,
+    Leader(Partition),
+    /// The coordinator of this group, according to the broker at this address.
+    Coordinator { group: String, asking: String },
+}
+
+/// A connection that follows its target.
+pub(crate) struct Client<'a> {
+    context: &'a Context,
+    target: Target,
+    connection: Option<Connection<'a>>,
+}
+
+impl<'a> Client<'a> {
+    pub(crate) fn new(context: &'a Context, target: Target) -> Self {
+        Self { context, target, connection: None }
+    }
+
+    /// Makes one attempt. After an error, the next one looks for the target again.
+    fn attempt<T>(&mut self, call: impl FnOnce(&mut Connection<'a>) -> Result<T>) -> Result<T> {
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.connect()?,
+        };
+        let value = call(&mut connection)?;
+        self.connection = Some(connection);
+        Ok(value)
+    }
+
+    /// Repeats the call after each retriable error.
+    pub(crate) fn retry<T>(
+        &mut self,
+        mut call: impl FnMut(&mut Connection<'a>) -> Result<T>,
+    ) -> Result<T> {
+        self.context.retry(|| self.attempt(&mut call))
+    }
+
+    /// Opens a new connection to the target.
+    fn connect(&self) -> Result<Connection<'a>> {
+        let bootstrap = || Connection::open(self.context, &self.context.address);
+        let address = match &self.target {
+            Target::Bootstrap => return bootstrap(),
+            Target::Controller => {
+                let metadata = metadata(&mut bootstrap()?, None, false)?;
+                let controller = address_of(&metadata, metadata.controller_id);
+                controller.unwrap_or_else(|| self.context.address.clone())
+            }
+            Target::Leader(partition) => partition.leader(&mut bootstrap()?)?,
+            Target::Coordinator { group, asking } => {
+                coordinator(&mut Connection::open(self.context, asking)?, group)?
+            }
+        };
+        Connection::open(self.context, &address)
+    }
+}
+
+/// The addresses of all brokers.
+pub(crate) fn brokers(context: &Context) -> Result<Vec<String>> {
+    Client::new(context, Target::Bootstrap).retry(|connection| {
+        let brokers = metadata(connection, None, false)?.brokers;
+        if brokers.is_empty() {
+            return Err(Error::Retriable("a response to Metadata without any broker".into()));
+        }
+        Ok(brokers.iter().map(|it| address(&it.host, it.port)).collect())
+    })
+}
+
+/// Makes one attempt to remove each resource. Returns the first error that a retry may end, or
+/// else the first other one.
+pub(crate) fn remove(context: &Context, resources: &[Resource]) -> Result {
+    let mut result = Ok(());
+    // Groups go first, since some brokers delete more than the topic that a request names.
+    let groups = resources.iter().filter_map(|resource| match resource {
+        Resource::Group(name) => Some(group::delete(context, name)),
+        Resource::Topic(_) => None,
+    });
+    let topics = resources.iter().filter_map(|resource| match resource {
+        Resource::Topic(name) => Some(topics::delete(context, name)),
+        Resource::Group(_) => None,
+    });
+    for deleted in groups.chain(topics) {
+        if let Err(Error::Retriable(_)) = deleted {
+            return deleted;
+        }
+        result = result.and(deleted);
+    }
+    result
+}
+
+fn metadata(
+    connection: &mut Connection<'_>,
+    topic: Option<&str>,
+    creates: bool,
+) -> Result<MetadataResponse> {
+    // In version 0 an empty list asks for all topics.
+    let version = connection.version::<MetadataRequest>(1..=i16::MAX)?;
+    let topics = topic.map(|it| MetadataRequestTopic::default().with_name(Some(topic_name(it))));
+    let request = MetadataRequest::default()
+        .with_topics(Some(topics.into_iter().collect()))
+        .with_allow_auto_topic_creation(creates || version < 4);
+    connection.call(version, &request)
+}
+
+fn coordinator(connection: &mut Connection<'_>, group: &str) -> Result<String> {
+    let version = connection.highest::<FindCoordinatorRequest>()?;
+    let request = FindCoordinatorRequest::default();
+    if version < 4 {
+        let found = connection.call(version, &request.with_key(text(group)))?;
+        success("FindCoordinator", found.error_code)?;
+        Ok(address(&found.host, found.port))
+    } else {
+        let response = connection.call(version, &request.with_coordinator_keys(vec![text(group)]))?;
+        let found = entry("FindCoordinator", response.coordinators)?;
+        success("FindCoordinator", found.error_code)?;
+        Ok(address(&found.host, found.port))
+    }
+}
+
+fn address_of(metadata: &MetadataResponse, node: BrokerId) -> Option<String> {
+    let broker = metadata.brokers.iter().find(|it| it.node_id == node)?;
+    Some(address(&broker.host, broker.port))
+}
+
+fn address(host: &str, port: i32) -> String {
+    let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
+    if is_bare_ipv6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+fn text(text: &str) -> StrBytes {
+    text.to_owned().into()
+}
+
+fn topic_name(name: &str) -> TopicName {
+    text(name).into()
+}

@@ -1,0 +1,130 @@
+//! What a scenario gets from the run: the broker's address, names, time, and the user's commands.
+
+use crate::error::{Error, Result};
+use std::cell::Cell;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::mpsc::{self, Sender};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// How long a check waits for one response or condition: the `request.timeout.ms` of Kafka's clients.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a client tries to close its session, or to leave its group.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The `retry.backoff.ms` of Kafka's clients.
+const BACKOFF: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy)]
+pub(crate) enum Command {
+    Restart,
+    FailWrites,
+    ResumeWrites,
+}
+
+/// Something that the run removes at its end. It may never have been created.
+pub(crate) enum Resource {
+    Group(String),
+    Topic(String),
+}
+
+/// A message from a scenario to the runner.
+pub(crate) enum Event {
+    Uses(Resource),
+    /// The reply is the new end of the scenario's time. There is none if the command fails.
+    Awaits(Command, Sender<Instant>),
+    /// The position of the check in its stage, and its result.
+    Ended(usize, Result),
+}
+
+pub(crate) struct Context {
+    pub(crate) address: String,
+    prefix: String,
+    names: Cell<u32>,
+    /// No wait lasts beyond this.
+    end: Cell<Instant>,
+    events: Sender<Event>,
+}
+
+impl Context {
+    pub(crate) fn new(address: &str, prefix: String, end: Instant, events: Sender<Event>) -> Self {
+        let address = address.to_owned();
+        Self { address, prefix, names: Cell::new(0), end: Cell::new(end), events }
+    }
+
+    /// A name for a topic or a group, which no other check and no other run has.
+    pub(crate) fn new_name(&self) -> String {
+        self.names.set(self.names.get() + 1);
+        format!("{}-{}", self.prefix, self.names.get())
+    }
+
+    pub(crate) fn notify(&self, event: Event) {
+        // The runner outlives its scenarios.
+        _ = self.events.send(event);
+    }
+
+    /// Runs a command, once all other checks of the stage wait for it too, or have ended.
+    pub(crate) fn run(&self, command: Command) -> Result {
+        let (reply, end) = mpsc::channel();
+        self.notify(Event::Awaits(command, reply));
+        self.end.set(end.recv().map_err(|_| Error::Skipped("a command has failed".into()))?);
+        Ok(())
+    }
+
+    /// The end of a wait that begins now.
+    pub(crate) fn deadline(&self) -> Instant {
+        self.end.get().min(Instant::now() + PATIENCE)
+    }
+
+    /// The error of a wait that has reached its deadline.
+    pub(crate) fn timed_out(&self, deadline: Instant, came: &str) -> Error {
+        if deadline < self.end.get() {
+            Error::Unexpected(format!("{came}, for {} s", PATIENCE.as_secs()))
+        } else {
+            // A longer wait might have succeeded.
+            Error::Unrelated(format!("{came}, until the check had no time left"))
+        }
+    }
+
+    /// Repeats the attempt while it fails with a retriable error.
+    pub(crate) fn retry<T>(&self, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+        self.wait(|| match attempt() {
+            Err(Error::Retriable(came)) => Ok(Err(came)),
+            result => result.map(Ok),
+        })
+    }
+
+    /// Waits for a condition. `came` describes the broker while the condition does not hold.
+    pub(crate) fn until(&self, came: &str, mut holds: impl FnMut() -> Result<bool>) -> Result {
+        self.wait(|| Ok(if holds()? { Ok(()) } else { Err(came.to_owned()) }))
+    }
+
+    /// Polls until there is a value. In its place, `poll` returns what has come.
+    fn wait<T>(
+        &self,
+        mut poll: impl FnMut() -> Result<std::result::Result<T, String>>,
+    ) -> Result<T> {
+        let deadline = self.deadline();
+        loop {
+            match poll()? {
+                Ok(value) => return Ok(value),
+                Err(came) if Instant::now() + 2 * BACKOFF > deadline => {
+                    return Err(self.timed_out(deadline, &came));
+                }
+                Err(_) => thread::sleep(BACKOFF),
+            }
+        }
+    }
+
+    /// Gives a client a moment to close. The check has its result, which no error here changes.
+    pub(crate) fn close(&self, close: impl FnOnce() -> Result) {
+        let end = self.end.get();
+        self.end.set(end.min(Instant::now() + CLOSE_TIMEOUT));
+        _ = close();
+        self.end.set(end);
+    }
+}
+
+/// A number that differs between calls and runs. The standard library seeds it from the system.
+pub(crate) fn random() -> u64 {
+    RandomState::new().hash_one(())
+}

@@ -1,0 +1,85 @@
+//! The ways in which a scenario ends early, and which of them blame a step of a guide.
+
+use kafka_protocol::ResponseError;
+use std::fmt::{self, Display};
+
+pub(crate) type Result<T = ()> = std::result::Result<T, Error>;
+
+/// Apart from `Skipped`, the text says what came. It completes the sentence "Got ...".
+#[derive(Debug)]
+pub(crate) enum Error {
+    /// The check does not apply to this broker.
+    Skipped(String),
+    /// A client tries again after this: a retriable error code, or a lost connection.
+    Retriable(String),
+    /// A client fails or stalls. Until a scenario calls [`Blame::blamed`], this is a failed set-up.
+    Unexpected(String),
+    /// No guide explains it: a response cannot be decoded, or the run has no time left.
+    Unrelated(String),
+    /// The broker has the mistake that the check looks for.
+    Mistake(String),
+}
+
+impl Display for Error {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Skipped(text)
+        | Self::Retriable(text)
+        | Self::Unexpected(text)
+        | Self::Unrelated(text)
+        | Self::Mistake(text)) = self;
+        formatter.write_str(text)
+    }
+}
+
+pub(crate) trait Blame {
+    /// Marks the call as the subject of its check, and not as a part of the set-up.
+    fn blamed(self) -> Self;
+}
+
+impl<T> Blame for Result<T> {
+    fn blamed(self) -> Self {
+        self.map_err(|error| match error {
+            Error::Unexpected(came) => Error::Mistake(came),
+            other => other,
+        })
+    }
+}
+
+/// Fails the check unless its condition holds.
+pub(crate) fn require(holds: bool, came: impl Display) -> Result {
+    if holds { Ok(()) } else { Err(Error::Mistake(came.to_string())) }
+}
+
+/// Turns the error code of a response to `api` into a result.
+pub(crate) fn success(api: &str, code: i16) -> Result {
+    match ResponseError::try_from_code(code) {
+        None => Ok(()),
+        Some(error) => Err(of_response(api, error)),
+    }
+}
+
+pub(crate) fn of_response(api: &str, error: ResponseError) -> Error {
+    let came = format!("{} in the response to {api}", name_of(error));
+    if error.is_retriable() { Error::Retriable(came) } else { Error::Unexpected(came) }
+}
+
+/// Kafka's name of the error, and its code.
+pub(crate) fn name_of(error: ResponseError) -> String {
+    if let ResponseError::Unknown(code) = error {
+        return format!("the unknown error {code}");
+    }
+    let mut name = String::new();
+    for letter in error.to_string().chars() {
+        if letter.is_uppercase() && !name.is_empty() {
+            name.push('_');
+        }
+        name.push(letter.to_ascii_uppercase());
+    }
+    format!("{name} ({})", error.code())
+}
+
+/// The entry that a response must have for the one topic, partition or group of its request.
+pub(crate) fn entry<T>(api: &str, entries: impl IntoIterator<Item = T>) -> Result<T> {
+    let first = entries.into_iter().next();
+    first.ok_or_else(|| Error::Unexpected(format!("a response to {api} without any entry")))
+}
