@@ -1,115 +1,149 @@
-//! Producer state as rows of an SQL database. It validates a batch against one producer's entry
-//! with [`judge`], and updates the entry with [`ProducerEntry::apply`], without `ProducerStates`.
+//! Producer state as rows of an SQL database that several nodes share. It validates a batch against
+//! one producer's entry with [`judge`], and updates the entry with [`ProducerEntry::apply`], without
+//! `ProducerStates`. Its guide is `docs/shared-storage.md`.
 //!
-//! A broker that keeps its log in tables needs no snapshots and no replay: the batch and its
-//! producer's entry are written in one database transaction, so a crash keeps both or neither.
+//! It follows the steps of `docs/modules/producer.md`, with these differences:
+//!
+//! - Steps 2, 3, 8 and 9 fall away, since no node has state to load or to replace. A batch and its
+//!   producer's entry are written in one database transaction, so a crash keeps both or neither.
+//! - Step 5 is left out, so nothing remembers a refused batch. **For [`Failure::CloseConnection`],
+//!   close the connection in place of a response, and serve none of its later requests.** After a
+//!   retriable error instead, the next batch can overtake the failed one, whose records are lost.
+//! - Step 10 falls away, since every node may write to every partition.
+//!
+//! It has no sockets and no timer. Your broker passes the batches of a connection to [`produce`] in
+//! their order, and calls [`expire`] every ten minutes. Transactional batches are rejected.
 //!
 //! `cargo run --example sql_rows`
 
-use kafka_coordination::Timestamp;
+use core::error::Error;
 use kafka_coordination::producer::{
-    Circumstances, Content, Origin, ProducerAppendError, ProducerBatch, ProducerEntry,
-    ProducerVerdict, judge,
+    BatchHeader, BatchWindow, CachedBatch, Circumstances, Origin, ProducerAppendError,
+    ProducerBatch, ProducerEntry, ProducerVerdict, RecordBatch, RecordBatchError, compare,
+    decrement, encode_records, judge,
 };
+use kafka_coordination::{ErrorCode, Timestamp};
 use rusqlite::Error::FromSqlConversionFailure;
+use rusqlite::TransactionBehavior::Immediate;
 use rusqlite::types::Type;
 use rusqlite::{Connection, OptionalExtension, Transaction, params};
 use std::path::{Path, PathBuf};
 
-/// The tables of the log and its producer state. An entry's last timestamp and the first offset of
-/// its open transaction also have their own columns, which [`expire`] queries.
+/// A partition is a row of `log`, which has its end offset also after retention has deleted all its
+/// batches. A topic that is created again needs new log ids, or it would get the old producers.
 const SCHEMA: &str = "
+    CREATE TABLE IF NOT EXISTS log (id BIGINT PRIMARY KEY, end_offset BIGINT);
     CREATE TABLE IF NOT EXISTS batch (
-        log INTEGER, base_offset INTEGER, last_offset INTEGER, records BLOB,
+        log BIGINT, base_offset BIGINT, last_offset BIGINT, bytes BYTEA,
         PRIMARY KEY (log, base_offset)
     );
     CREATE TABLE IF NOT EXISTS producer (
-        log INTEGER, id INTEGER, entry BLOB, last_timestamp INTEGER, transaction_offset INTEGER,
+        log BIGINT, id BIGINT, entry BYTEA, append_time BIGINT, transaction_offset BIGINT,
         PRIMARY KEY (log, id)
     );
+    CREATE TABLE IF NOT EXISTS next_id (name TEXT PRIMARY KEY, id BIGINT);
+    INSERT INTO next_id VALUES ('producer', 0) ON CONFLICT DO NOTHING;
 ";
 
-/// A produced batch: the header fields, and records that are never parsed.
-#[derive(Clone, Copy, Debug)]
-struct ProduceRequest {
-    producer_id: i64,
-    producer_epoch: i16,
-    base_sequence: i32,
-    count: i32,
-    timestamp: i64,
-    records: &'static str,
-}
+/// How long an idle producer is kept: a day, as in Kafka.
+const EXPIRATION_MS: i64 = 86_400_000;
 
-/// The response to the client.
+/// A batch that is in the log. Both variants get a response with success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ProduceResult {
-    Written { base_offset: i64 },
-    WrittenBefore { base_offset: i64 },
-    Refused(ProducerAppendError),
+enum Stored {
+    New { base_offset: i64 },
+    Duplicate { base_offset: i64 },
 }
 
-/// Appends a batch in its own database transaction.
-fn append(
+/// What to do with a batch that has failed.
+#[derive(Debug, PartialEq, Eq)]
+enum Failure {
+    Respond(ErrorCode),
+    /// Log the reason, send no response, and serve no later request of the connection.
+    CloseConnection {
+        reason: String,
+    },
+}
+
+impl From<RecordBatchError> for Failure {
+    fn from(error: RecordBatchError) -> Self {
+        Self::Respond(error.code())
+    }
+}
+
+impl From<rusqlite::Error> for Failure {
+    /// Whether the batch is stored or not, the client then sends all its batches again, in order.
+    fn from(error: rusqlite::Error) -> Self {
+        Self::CloseConnection { reason: error.to_string() }
+    }
+}
+
+/// Handles `InitProducerId`, whose epoch is 0. The counter is stored before the id is returned.
+fn new_producer_id(database: &mut Connection) -> rusqlite::Result<i64> {
+    let transaction = database.transaction_with_behavior(Immediate)?;
+    let update = "UPDATE next_id SET id = id + 1 WHERE name = 'producer' RETURNING id - 1";
+    let id = transaction.query_one(update, [], |row| row.get(0))?;
+    transaction.commit()?;
+    Ok(id)
+}
+
+/// Handles one partition of a `Produce` request. `now` is the wall clock.
+fn produce(
     database: &mut Connection,
     log: i64,
-    batch: &ProduceRequest,
-) -> rusqlite::Result<ProduceResult> {
-    let transaction = database.transaction()?;
-    let response = append_within(&transaction, log, batch)?;
+    bytes: &[u8],
+    now: Timestamp,
+) -> Result<Stored, Failure> {
+    let records = RecordBatch::read(bytes)?;
+    records.check_checksum()?;
+    records.check_from_client()?;
+    // Consumers would take it for a marker. `judge` rejects it only if it has a producer id.
+    if records.header().is_control {
+        return Err(Failure::Respond(ErrorCode::InvalidRecord));
+    }
+    // An immediate transaction waits for other writers before it reads, and so sees their entries.
+    let transaction = database.transaction_with_behavior(Immediate)?;
+    let stored = append(&transaction, log, &records, now)?;
     transaction.commit()?;
-    Ok(response)
+    Ok(stored)
 }
 
-/// Reads the producer's row, validates the batch, and writes the batch and the row.
-fn append_within(
+/// Validates a batch, and writes it with its producer's entry. `transaction` holds the log's lock.
+fn append(
     transaction: &Transaction<'_>,
     log: i64,
-    produce: &ProduceRequest,
-) -> rusqlite::Result<ProduceResult> {
-    let base_offset = log_end_offset(transaction, log)?;
-    let batch = ProducerBatch {
-        producer_id: produce.producer_id,
-        producer_epoch: produce.producer_epoch,
-        base_offset,
-        last_offset: base_offset + i64::from(produce.count) - 1,
-        content: Content::Data {
-            base_sequence: produce.base_sequence,
-            max_timestamp: Timestamp::from_millis(produce.timestamp),
-            is_transactional: false,
-        },
-        position: None,
-    };
-    let mut entry = read_producer(transaction, log, batch.producer_id)?;
-    let verdict = match judge(&entry, &batch, &Circumstances::new(Origin::Client)) {
-        Ok(verdict) => verdict,
-        Err(error) => return Ok(ProduceResult::Refused(error)),
-    };
-    match verdict {
-        ProducerVerdict::Duplicate(original) => {
-            return Ok(ProduceResult::WrittenBefore { base_offset: original.first_offset() });
+    records: &RecordBatch<'_>,
+    now: Timestamp,
+) -> Result<Stored, Failure> {
+    let Some(base_offset) = log_end_offset(transaction, log)? else {
+        // If the log appeared now, the producer's next batch would overtake this one.
+        if records.header().producer_id >= 0 {
+            return Err(Failure::CloseConnection { reason: format!("log {log} is missing") });
         }
-        ProducerVerdict::NoProducer => {}
-        ProducerVerdict::New => {
-            // `apply` returns whether the batch starts or ends a Kafka transaction. This example
-            // has no transactional producers.
-            let _ = entry.apply(&batch);
-            write_producer(transaction, log, batch.producer_id, &entry)?;
+        return Err(Failure::Respond(ErrorCode::UnknownTopicOrPartition));
+    };
+    let batch = records.producer_batch_at(base_offset)?;
+    let mut entry = read_producer(transaction, log, batch.producer_id)?;
+    match judge(&entry, &batch, &Circumstances::new(Origin::Client)) {
+        Err(error) => return Err(Failure::Respond(error_code(error, &entry, &batch))),
+        Ok(ProducerVerdict::Duplicate(original)) => {
+            return Ok(Stored::Duplicate { base_offset: original.first_offset() });
+        }
+        Ok(ProducerVerdict::NoProducer) => {}
+        Ok(ProducerVerdict::New) => {
+            // The result matters only for transactions.
+            _ = entry.apply(&batch);
+            write_producer(transaction, log, batch.producer_id, &entry, now)?;
         }
     }
-    transaction.prepare_cached("INSERT INTO batch VALUES (?, ?, ?, ?)")?.execute(params![
-        log,
-        batch.base_offset,
-        batch.last_offset,
-        produce.records
-    ])?;
-    Ok(ProduceResult::Written { base_offset })
+    write_batch(transaction, log, &batch, records.bytes())?;
+    Ok(Stored::New { base_offset })
 }
 
-/// Returns the log end offset.
-fn log_end_offset(database: &Connection, log: i64) -> rusqlite::Result<i64> {
-    database
-        .prepare_cached("SELECT coalesce(max(last_offset) + 1, 0) FROM batch WHERE log = ?")?
-        .query_one([log], |row| row.get(0))
+/// Returns `None` if the log is missing.
+fn log_end_offset(database: &Connection, log: i64) -> rusqlite::Result<Option<i64>> {
+    let mut select = database.prepare_cached("SELECT end_offset FROM log WHERE id = ?")?;
+    select.query_one([log], |row| row.get(0)).optional()
 }
 
 fn read_producer(database: &Connection, log: i64, id: i64) -> rusqlite::Result<ProducerEntry> {
@@ -124,32 +158,110 @@ fn read_producer(database: &Connection, log: i64, id: i64) -> rusqlite::Result<P
     Ok(entry.unwrap_or(ProducerEntry::UNKNOWN))
 }
 
+/// Where locks are per row, [`expire`] can delete the row after it was read, so this is an upsert.
 fn write_producer(
     transaction: &Transaction<'_>,
     log: i64,
     id: i64,
     entry: &ProducerEntry,
+    now: Timestamp,
 ) -> rusqlite::Result<()> {
-    let last_timestamp = entry.last_timestamp().as_millis();
-    transaction
-        .prepare_cached("REPLACE INTO producer VALUES (?, ?, ?, ?, ?)")?
-        .execute(params![log, id, entry.to_bytes(), last_timestamp, entry.current_transaction()])?;
+    let row = params![log, id, entry.to_bytes(), now.as_millis(), entry.current_transaction()];
+    transaction.prepare_cached("REPLACE INTO producer VALUES (?, ?, ?, ?, ?)")?.execute(row)?;
     Ok(())
 }
 
-/// Removes producers that have no open transaction and have not written after the time `cutoff`.
-fn expire(database: &Connection, cutoff: Timestamp) -> rusqlite::Result<usize> {
+/// Stores the client's bytes at the offsets of `batch`, and moves the end of the log.
+fn write_batch(
+    transaction: &Transaction<'_>,
+    log: i64,
+    batch: &ProducerBatch,
+    bytes: &[u8],
+) -> rusqlite::Result<()> {
+    // A batch begins with its base offset, which the checksum does not cover.
+    let mut stored = batch.base_offset.to_be_bytes().to_vec();
+    stored.extend(bytes.iter().skip(stored.len()));
+    let row = params![log, batch.base_offset, batch.last_offset, stored];
+    transaction.prepare_cached("INSERT INTO batch VALUES (?, ?, ?, ?)")?.execute(row)?;
+    let mut update = transaction.prepare_cached("UPDATE log SET end_offset = ? WHERE id = ?")?;
+    update.execute([batch.last_offset + 1, log])?;
+    Ok(())
+}
+
+/// Removes the producers that have appended nothing for a day, and have no open transaction. The
+/// entry's own timestamp is that of the records, which may be old though the producer still retries.
+fn expire(database: &Connection, now: Timestamp) -> rusqlite::Result<usize> {
     database.execute(
-        "DELETE FROM producer WHERE last_timestamp <= ? AND transaction_offset IS NULL",
-        [cutoff.as_millis()],
+        "DELETE FROM producer WHERE append_time <= ? AND transaction_offset IS NULL",
+        [now.as_millis().saturating_sub(EXPIRATION_MS)],
     )
 }
 
-/// Returns the base offset, last offset and records of each batch of a log.
-fn read_log(database: &Connection, log: i64) -> rusqlite::Result<Vec<(i64, i64, String)>> {
+/// A producer of one log, as a broker has stored it that kept no batches of its producers.
+#[derive(Clone, Copy, Debug)]
+struct OldProducer {
+    log: i64,
+    id: i64,
+    epoch: i16,
+    next_sequence: i32,
+}
+
+/// The offset delta of a cached batch that stands for all batches of the old broker. No batch of a
+/// client has that many records, so none is taken for its duplicate.
+const PLACEHOLDER_DELTA: i32 = i32::MAX;
+
+/// Takes over the producers of an old broker, all of whose nodes have stopped. `next_producer_id` is
+/// above every id that it has assigned. A producer that has a row already keeps it.
+fn take_over(
+    database: &mut Connection,
+    next_producer_id: i64,
+    producers: &[OldProducer],
+    now: Timestamp,
+) -> rusqlite::Result<()> {
+    let transaction = database.transaction_with_behavior(Immediate)?;
+    let update = "UPDATE next_id SET id = max(id, ?) WHERE name = 'producer'";
+    transaction.execute(update, [next_producer_id])?;
+    for old in producers {
+        // A takeover that runs again must not forget the batches since the first one.
+        if !read_producer(&transaction, old.log, old.id)?.is_unknown() {
+            continue;
+        }
+        let placeholder = CachedBatch {
+            last_sequence: decrement(old.next_sequence, 1),
+            offset_delta: PLACEHOLDER_DELTA,
+            last_offset: PLACEHOLDER_DELTA.into(),
+            timestamp: now,
+        };
+        let window = BatchWindow::from_iter([placeholder]);
+        let entry = ProducerEntry::new(old.epoch, -1, now, None, window);
+        write_producer(&transaction, old.log, old.id, &entry, now)?;
+    }
+    transaction.commit()
+}
+
+/// The code for a rejected batch. Without [`take_over`], it is always `error.code()`.
+fn error_code(
+    error: ProducerAppendError,
+    entry: &ProducerEntry,
+    batch: &ProducerBatch,
+) -> ErrorCode {
+    let placeholder = entry.window().oldest().filter(|it| it.offset_delta == PLACEHOLDER_DELTA);
+    let is_old_retry = matches!(error, ProducerAppendError::OutOfOrder { .. })
+        && placeholder.is_some_and(|it| compare(batch.last_sequence(), it.last_sequence).is_le());
+    // The old broker has stored it. After `OutOfOrder`, a client would fail or store it again.
+    if is_old_retry { ErrorCode::DuplicateSequenceNumber } else { error.code() }
+}
+
+fn create_log(database: &Connection, log: i64, end_offset: i64) -> rusqlite::Result<()> {
+    database.execute("INSERT INTO log VALUES (?, ?)", [log, end_offset])?;
+    Ok(())
+}
+
+/// Returns the base offset and the last offset of each batch of a log.
+fn read_log(database: &Connection, log: i64) -> rusqlite::Result<Vec<(i64, i64)>> {
     database
-        .prepare("SELECT base_offset, last_offset, records FROM batch WHERE log = ? ORDER BY base_offset")?
-        .query_map([log], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?
+        .prepare("SELECT base_offset, last_offset FROM batch WHERE log = ? ORDER BY base_offset")?
+        .query_map([log], |row| Ok((row.get(0)?, row.get(1)?)))?
         .collect()
 }
 
@@ -186,131 +298,259 @@ impl Drop for TempDatabase {
     }
 }
 
-fn main() -> rusqlite::Result<()> {
+/// A batch of ten records from 1970, as a client sends it.
+fn client_batch(
+    producer_id: i64,
+    producer_epoch: i16,
+    base_sequence: i32,
+) -> Result<Vec<u8>, RecordBatchError> {
+    let header = BatchHeader::new(Timestamp::from_millis(0));
+    let header = BatchHeader { producer_id, producer_epoch, base_sequence, ..header };
+    encode_records(header, [(&b"key"[..], Some(&b"value"[..])); 10])
+}
+
+fn main() -> Result<(), Box<dyn Error>> {
     const LOG: i64 = 1;
+    let now = Timestamp::from_millis(1_700_000_000_000);
     let file = TempDatabase::new("sql-rows");
-    let mut database = open(&file.0)?;
-    let batch = |base_sequence, records| ProduceRequest {
-        producer_id: 7,
-        producer_epoch: 0,
-        base_sequence,
-        count: 10,
-        timestamp: 1_700_000_000_000,
-        records,
+    let (mut node, mut other_node) = (open(&file.0)?, open(&file.0)?);
+    let send = |what: &str, node: &mut Connection, id, base_sequence| {
+        let bytes = client_batch(id, 0, base_sequence)?;
+        println!("{what:<34}{:?}", produce(node, LOG, &bytes, now));
+        Ok::<(), RecordBatchError>(())
     };
-    let (first, second, fourth) = (batch(0, "first"), batch(10, "second"), batch(30, "fourth"));
 
-    println!("first batch                  {:?}", append(&mut database, LOG, &first)?);
-    println!("the same, sent again         {:?}", append(&mut database, LOG, &first)?);
+    let id = new_producer_id(&mut node)?;
+    send("first batch, before its topic", &mut node, id, 0)?;
+    create_log(&node, LOG, 0)?;
+    send("first batch, sent again", &mut node, id, 0)?;
+    println!("producers that expire now         {}", expire(&node, now)?);
+    send("the same, sent to another node", &mut other_node, id, 0)?;
+    send("third batch, second missing", &mut other_node, id, 20)?;
 
-    let transaction = database.transaction()?;
-    println!("second batch, not committed  {:?}", append_within(&transaction, LOG, &second)?);
-    drop(transaction);
-    drop(database);
-    database = open(&file.0)?;
-    println!("crash; the log holds         {:?}", read_log(&database, LOG)?);
+    let old = OldProducer { log: LOG, id: 7, epoch: 0, next_sequence: 50 };
+    take_over(&mut node, old.id + 1, &[old], now)?;
+    send("taken over: a retry", &mut node, old.id, 40)?;
+    send("taken over: the next batch", &mut node, old.id, 50)?;
 
-    println!("second batch, sent again     {:?}", append(&mut database, LOG, &second)?);
-    println!("and again                    {:?}", append(&mut database, LOG, &second)?);
-    println!("fourth batch, third missing  {:?}", append(&mut database, LOG, &fourth)?);
-    println!("the log holds                {:?}", read_log(&database, LOG)?);
-
-    let expired = expire(&database, Timestamp::from_millis(first.timestamp))?;
-    println!("forgotten after a day        {expired}");
-    println!("fourth batch, unknown now    {:?}", append(&mut database, LOG, &fourth)?);
+    println!("the log has the offsets           {:?}", read_log(&node, LOG)?);
+    let later = Timestamp::from_millis(now.as_millis() + EXPIRATION_MS);
+    println!("producers that expire after a day {}", expire(&node, later)?);
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use core::sync::atomic::{AtomicBool, Ordering};
+    use kafka_coordination::producer::increment;
+    use std::thread;
 
     const LOG: i64 = 1;
+    const PRODUCER: i64 = 7;
+    const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
+    const OUT_OF_ORDER: Outcome = Err(Failure::Respond(ErrorCode::OutOfOrderSequenceNumber));
+    const OLD_RETRY: Outcome = Err(Failure::Respond(ErrorCode::DuplicateSequenceNumber));
 
-    fn produce(producer_epoch: i16, base_sequence: i32, count: i32) -> ProduceRequest {
-        let timestamp = i64::from(base_sequence);
-        ProduceRequest {
-            producer_id: 7,
-            producer_epoch,
-            base_sequence,
-            count,
-            timestamp,
-            records: "r",
-        }
+    type Outcome = Result<Stored, Failure>;
+
+    fn database_at(path: &Path) -> Connection {
+        let database = open(path).unwrap();
+        create_log(&database, LOG, 0).unwrap();
+        database
     }
 
     fn database() -> Connection {
-        open(Path::new(":memory:")).unwrap()
+        database_at(Path::new(":memory:"))
+    }
+
+    fn send(database: &mut Connection, epoch: i16, base_sequence: i32) -> Outcome {
+        produce(database, LOG, &client_batch(PRODUCER, epoch, base_sequence).unwrap(), NOW)
+    }
+
+    /// Appends a batch of epoch 0, and leaves its transaction open.
+    fn begin_send(database: &mut Connection, base_sequence: i32) -> Transaction<'_> {
+        let bytes = client_batch(PRODUCER, 0, base_sequence).unwrap();
+        let transaction = database.transaction_with_behavior(Immediate).unwrap();
+        let stored = append(&transaction, LOG, &RecordBatch::read(&bytes).unwrap(), NOW);
+        assert!(matches!(stored, Ok(Stored::New { .. })), "{stored:?}");
+        transaction
+    }
+
+    fn take_over_at(database: &mut Connection, next_sequence: i32) {
+        let old = OldProducer { log: LOG, id: PRODUCER, epoch: 3, next_sequence };
+        take_over(database, 100, &[old], NOW).unwrap();
     }
 
     #[test]
     fn the_last_five_batches_are_duplicates_and_an_older_one_is_out_of_order() {
         let mut database = database();
-        for batch_index in 0..7 {
-            let written = append(&mut database, LOG, &produce(0, 3 * batch_index, 3)).unwrap();
-            assert_eq!(written, ProduceResult::Written { base_offset: i64::from(3 * batch_index) });
+        for sequence in (0..70).step_by(10) {
+            let base_offset = sequence.into();
+            assert_eq!(send(&mut database, 0, sequence), Ok(Stored::New { base_offset }));
         }
-        for batch_index in 2..7 {
-            let retried = append(&mut database, LOG, &produce(0, 3 * batch_index, 3)).unwrap();
-            assert_eq!(
-                retried,
-                ProduceResult::WrittenBefore { base_offset: i64::from(3 * batch_index) }
-            );
+        let changes = database.total_changes();
+        for sequence in (20..70).step_by(10) {
+            let base_offset = sequence.into();
+            assert_eq!(send(&mut database, 0, sequence), Ok(Stored::Duplicate { base_offset }));
         }
-        let old = append(&mut database, LOG, &produce(0, 3, 3)).unwrap();
-        assert!(matches!(
-            old,
-            ProduceResult::Refused(ProducerAppendError::OutOfOrder { last_sequence: 20, .. })
-        ));
-        assert_eq!(read_log(&database, LOG).unwrap().len(), 7);
+        assert_eq!(send(&mut database, 0, 10), OUT_OF_ORDER);
+        assert_eq!(database.total_changes(), changes, "only a new batch writes");
     }
 
     #[test]
     fn a_higher_epoch_fences_the_lower_one_and_clears_its_batches() {
         let mut database = database();
-        append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
-        append(&mut database, LOG, &produce(1, 0, 1)).unwrap();
-        let fenced = append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
-        assert!(matches!(
-            fenced,
-            ProduceResult::Refused(ProducerAppendError::StaleEpoch { current: 1, .. })
-        ));
-        assert_eq!(read_producer(&database, LOG, 7).unwrap().window().len(), 1);
+        send(&mut database, 0, 0).unwrap();
+        assert_eq!(send(&mut database, 1, 0), Ok(Stored::New { base_offset: 10 }));
+        let fenced = Err(Failure::Respond(ErrorCode::InvalidProducerEpoch));
+        assert_eq!(send(&mut database, 0, 0), fenced);
     }
 
     #[test]
     fn each_log_has_its_own_producer_state() {
         let mut database = database();
-        append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
-        let other = append(&mut database, LOG + 1, &produce(0, 0, 3)).unwrap();
-        assert_eq!(other, ProduceResult::Written { base_offset: 0 });
+        send(&mut database, 0, 0).unwrap();
+        create_log(&database, LOG + 1, 0).unwrap();
+        let other = produce(&mut database, LOG + 1, &client_batch(PRODUCER, 0, 0).unwrap(), NOW);
+        assert_eq!(other, Ok(Stored::New { base_offset: 0 }));
     }
 
     #[test]
-    fn a_batch_lost_in_a_crash_is_appended_on_retry() {
+    fn a_batch_is_stored_as_sent_at_the_end_of_a_log_that_retention_has_emptied() {
+        let mut database = database();
+        let sent = client_batch(-1, -1, -1).unwrap();
+        produce(&mut database, LOG, &sent, NOW).unwrap();
+        database.execute("DELETE FROM batch", []).unwrap();
+        assert_eq!(produce(&mut database, LOG, &sent, NOW), Ok(Stored::New { base_offset: 10 }));
+        let stored: Vec<u8> =
+            database.query_one("SELECT bytes FROM batch", [], |row| row.get(0)).unwrap();
+        assert_eq!(RecordBatch::read(&stored).unwrap().header().base_offset, 10);
+        assert_eq!(stored[8..], sent[8..]);
+    }
+
+    #[test]
+    fn invalid_batches_and_transactional_ones_are_rejected() {
+        let mut database = database();
+        let mut corrupt = client_batch(PRODUCER, 0, 0).unwrap();
+        let header = *RecordBatch::read(&corrupt).unwrap().header();
+        *corrupt.last_mut().unwrap() ^= 1;
+        let encode = |header| encode_records(header, [(&b"key"[..], None)]).unwrap();
+        let control = BatchHeader { is_control: true, ..BatchHeader::new(NOW) };
+        for (bytes, code) in [
+            (corrupt, ErrorCode::CorruptMessage),
+            (encode(BatchHeader { base_offset: 1, ..header }), ErrorCode::InvalidRecord),
+            (encode(control), ErrorCode::InvalidRecord),
+            (encode(BatchHeader { is_transactional: true, ..header }), ErrorCode::InvalidTxnState),
+        ] {
+            assert_eq!(produce(&mut database, LOG, &bytes, NOW), Err(Failure::Respond(code)));
+        }
+        assert_eq!(read_log(&database, LOG).unwrap(), []);
+    }
+
+    #[test]
+    fn a_missing_log_closes_only_the_connection_of_an_idempotent_producer() {
+        let mut database = open(Path::new(":memory:")).unwrap();
+        assert!(matches!(send(&mut database, 0, 0), Err(Failure::CloseConnection { .. })));
+        let plain = produce(&mut database, LOG, &client_batch(-1, -1, -1).unwrap(), NOW);
+        assert_eq!(plain, Err(Failure::Respond(ErrorCode::UnknownTopicOrPartition)));
+    }
+
+    #[test]
+    fn a_failed_write_closes_the_connection_and_keeps_no_entry() {
+        let mut database = database();
+        let fail =
+            "CREATE TRIGGER disk BEFORE INSERT ON batch BEGIN SELECT raise(FAIL, 'full'); END";
+        database.execute(fail, []).unwrap();
+        let closed = Failure::CloseConnection { reason: "full".into() };
+        assert_eq!(send(&mut database, 0, 0), Err(closed));
+        database.execute("DROP TRIGGER disk", []).unwrap();
+        assert_eq!(send(&mut database, 0, 0), Ok(Stored::New { base_offset: 0 }));
+    }
+
+    #[test]
+    fn a_crash_repeats_no_producer_id_and_a_batch_that_it_lost_is_appended_on_retry() {
         let file = TempDatabase::new("crash");
-        let mut database = open(&file.0).unwrap();
-        append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
-        let transaction = database.transaction().unwrap();
-        let lost = append_within(&transaction, LOG, &produce(0, 3, 2)).unwrap();
-        assert_eq!(lost, ProduceResult::Written { base_offset: 3 });
-        drop(transaction);
+        let mut database = database_at(&file.0);
+        let first_id = new_producer_id(&mut database).unwrap();
+        send(&mut database, 0, 0).unwrap();
+        drop(begin_send(&mut database, 10));
         drop(database);
 
         let mut database = open(&file.0).unwrap();
-        assert_eq!(read_log(&database, LOG).unwrap(), [(0, 2, "r".to_owned())]);
-        let retried = append(&mut database, LOG, &produce(0, 3, 2)).unwrap();
-        assert_eq!(retried, ProduceResult::Written { base_offset: 3 });
-        let duplicate = append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
-        assert_eq!(duplicate, ProduceResult::WrittenBefore { base_offset: 0 });
+        assert!(new_producer_id(&mut database).unwrap() > first_id);
+        assert_eq!(read_log(&database, LOG).unwrap(), [(0, 9)]);
+        assert_eq!(send(&mut database, 0, 10), Ok(Stored::New { base_offset: 10 }));
+        assert_eq!(send(&mut database, 0, 0), Ok(Stored::Duplicate { base_offset: 0 }));
     }
 
     #[test]
-    fn a_producer_expires_by_its_last_timestamp() {
+    fn a_producer_of_old_records_expires_a_day_after_its_append_and_may_then_go_on() {
         let mut database = database();
-        append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
-        assert_eq!(expire(&database, Timestamp::from_millis(-1)).unwrap(), 0);
-        assert_eq!(expire(&database, Timestamp::from_millis(0)).unwrap(), 1);
-        assert_eq!(read_producer(&database, LOG, 7).unwrap(), ProducerEntry::UNKNOWN);
+        let after = |ms| Timestamp::from_millis(NOW.as_millis() + ms);
+        send(&mut database, 0, 0).unwrap();
+        assert_eq!(expire(&database, after(EXPIRATION_MS - 1)), Ok(0));
+        assert_eq!(send(&mut database, 0, 0), Ok(Stored::Duplicate { base_offset: 0 }));
+        assert_eq!(expire(&database, after(EXPIRATION_MS)), Ok(1));
+        assert_eq!(send(&mut database, 0, 10), Ok(Stored::New { base_offset: 10 }));
+    }
+
+    #[test]
+    fn of_two_connections_that_race_with_one_batch_the_second_waits_and_finds_the_duplicate() {
+        static IS_WAITING: AtomicBool = AtomicBool::new(false);
+        fn wait(_attempts: i32) -> bool {
+            IS_WAITING.store(true, Ordering::SeqCst);
+            thread::yield_now();
+            true
+        }
+        let file = TempDatabase::new("race");
+        let mut first = database_at(&file.0);
+        // The producer has no row in the first round, and has one in the second.
+        for sequence in [0, 10] {
+            let mut second = open(&file.0).unwrap();
+            second.busy_handler(Some(wait)).unwrap();
+            IS_WAITING.store(false, Ordering::SeqCst);
+            let transaction = begin_send(&mut first, sequence);
+            let retry = thread::spawn(move || send(&mut second, 0, sequence));
+            while !IS_WAITING.load(Ordering::SeqCst) && !retry.is_finished() {
+                thread::yield_now();
+            }
+            transaction.commit().unwrap();
+            let base_offset = sequence.into();
+            assert_eq!(retry.join().unwrap(), Ok(Stored::Duplicate { base_offset }));
+        }
+        assert_eq!(read_log(&first, LOG).unwrap(), [(0, 9), (10, 19)]);
+    }
+
+    #[test]
+    fn after_a_takeover_only_the_next_batch_is_stored_and_older_retries_are_duplicates() {
+        // The sequences wrap around before, at and after the takeover.
+        for next in [50, 5, 0, i32::MAX - 15] {
+            let mut database = database();
+            take_over_at(&mut database, next);
+            let fenced = Err(Failure::Respond(ErrorCode::InvalidProducerEpoch));
+            assert_eq!(send(&mut database, 2, decrement(next, 10)), fenced);
+            assert_eq!(send(&mut database, 3, increment(next, 10)), OUT_OF_ORDER, "a gap");
+            assert_eq!(send(&mut database, 3, decrement(next, 9)), OUT_OF_ORDER, "one new record");
+            for distance in (0..50).step_by(10) {
+                assert_eq!(send(&mut database, 3, decrement(next, 10)), OLD_RETRY);
+                assert_eq!(send(&mut database, 3, decrement(next, 50)), OLD_RETRY);
+                let stored = send(&mut database, 3, increment(next, distance));
+                assert_eq!(stored, Ok(Stored::New { base_offset: distance.into() }));
+            }
+            // With five later batches stored, no client has this one in flight.
+            assert_eq!(send(&mut database, 3, decrement(next, 10)), OUT_OF_ORDER);
+        }
+    }
+
+    #[test]
+    fn a_takeover_repeats_no_producer_id_and_changes_nothing_when_it_runs_again() {
+        let mut database = database();
+        take_over_at(&mut database, 50);
+        assert_eq!(new_producer_id(&mut database), Ok(100));
+        send(&mut database, 3, 50).unwrap();
+        take_over_at(&mut database, 50);
+        assert_eq!(new_producer_id(&mut database), Ok(101));
+        assert_eq!(send(&mut database, 3, 50), Ok(Stored::Duplicate { base_offset: 0 }));
     }
 }
