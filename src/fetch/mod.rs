@@ -117,7 +117,9 @@
 //!
 //! A read that returns records has their size: [`PartitionRead::with_records`]. A partition whose
 //! [topic](FetchPartition::topic) is `None` is unresolved, and the host
-//! [fails](PartitionRead::failed) it with `UNKNOWN_TOPIC_ID`.
+//! [fails](PartitionRead::failed) it with `UNKNOWN_TOPIC_ID`. A host that finds its logs by
+//! [topic id](FetchPartition::topic_id) needs no names from version 13 on. It may pass `&()` to
+//! `begin`, read unresolved partitions too, and fail only those whose id it does not know.
 //!
 //! Reads may be passed to the third step in any order, such as the order in which concurrent reads
 //! complete. Partitions that returned records move to the end of the session, in that order.

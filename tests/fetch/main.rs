@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `requests` | how a host passes in a request, and gets the topics of the response |
 //! | `unresolved` | updates and removals of partitions whose topic id is known or not |
+//! | `without_names` | a host that finds its logs by topic id, and passes no names |
 //! | `decisions` | per-partition decisions, as pure functions |
 //! | `delayed` | delayed fetches that are dropped, late or superseded, or lose their session |
 //! | `change_tracking` | which partitions a fetch visits if the host marks those that change |
@@ -73,3 +74,4 @@ mod shards;
 mod sizes;
 mod state;
 mod unresolved;
+mod without_names;
