@@ -310,8 +310,8 @@ fn the_readme_shows_the_output_of_the_tour() {
 #[test]
 fn the_guides_show_the_code_that_the_tests_run() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let blocks = |module: &str| -> Vec<String> {
-        let page = fs::read_to_string(root.join(format!("docs/modules/{module}.md"))).unwrap();
+    let blocks = |guide: &str| -> Vec<String> {
+        let page = fs::read_to_string(root.join(format!("docs/{guide}.md"))).unwrap();
         let blocks = page.split("```rust").skip(1).filter_map(|it| it.split_once('\n'));
         blocks.filter_map(|(_, it)| it.split("```").next()).map(String::from).collect()
     };
@@ -319,19 +319,26 @@ fn the_guides_show_the_code_that_the_tests_run() {
         let files = rust_files(&root.join(format!("tests/{module}/guide"))).into_iter();
         let hosts = files.filter(|(path, _)| path.to_string_lossy().ends_with("host.rs"));
         let hosts: BTreeSet<String> = hosts.map(|(_, code)| code).collect();
-        assert_eq!(BTreeSet::from_iter(blocks(module)), hosts, "{module}");
+        assert_eq!(BTreeSet::from_iter(blocks(&format!("modules/{module}"))), hosts, "{module}");
     }
     // These guides show parts of an example, with less indentation.
-    for (module, example) in [("group", "stored_groups"), ("kraft", "kraft_server")] {
-        let (blocks, files) = (blocks(module), rust_files(&root.join("examples").join(example)));
-        assert!(!blocks.is_empty(), "{module}");
+    let folder = |example: &str| -> Vec<String> {
+        rust_files(&root.join("examples").join(example)).into_iter().map(|it| it.1).collect()
+    };
+    for (guide, files) in [
+        ("modules/group", folder("stored_groups")),
+        ("modules/kraft", folder("kraft_server")),
+        ("shared-storage", vec![include_str!("../examples/sql_rows.rs").into()]),
+    ] {
+        let blocks = blocks(guide);
+        assert!(!blocks.is_empty(), "{guide}");
         for block in blocks {
             let shown: Vec<&str> = block.lines().map(str::trim_start).collect();
             let is_shown_from = |code: &str| {
                 let lines: Vec<&str> = code.lines().map(str::trim_start).collect();
                 lines.windows(shown.len()).any(|it| it == shown)
             };
-            assert!(files.iter().any(|(_, code)| is_shown_from(code)), "{module}: {block}");
+            assert!(files.iter().any(|code| is_shown_from(code)), "{guide}: {block}");
         }
     }
 }

@@ -225,6 +225,8 @@
 //! | leaves out `handle_timeout` or `poll`, with a single consumer | The consumer waits five minutes for its `JoinGroup` response. No call reaches the coordinator meanwhile, so the warning comes only when consumers retry or start. |
 //! | does not advance `GroupEnv::now`, if the wall clock stands still too, or the timer never fires by that clock | Consumers wait as above. Only a moving wall clock in later calls shows the mistake. |
 //! | leaves out `replay`, or some of the records | Committed offsets are lost, so consumers read records again or skip them. |
+//! | loads a coordinator for each request | A dead member never expires, and no classic member can join. |
+//! | has two coordinators for one group, as on nodes that share their storage | One removes a member that the other still accepts, and a partition can have two consumers. |
 //! | leaves out `close` when another broker is elected | Members stay with the former coordinator, and a partition can have two consumers. |
 //! | has its own store, and leaves out `validate_offset_commit` | A member that has lost a partition overwrites the offset of its successor. |
 //! | appends a marker itself, in place of `end_transaction` | The offsets stay pending until the next load, and consumers that need stable offsets wait. |
