@@ -4,18 +4,23 @@
 //! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest takes
 //! from the crate only its versions of `bytes` and `kafka-protocol`.
 //!
+//! It leaves out step 11 of `docs/modules/producer.md`, the call of `expire`, so each partition
+//! keeps up to 100,000 idle producers. A fetch gets one batch of each partition, whatever its byte
+//! limits are. A restart loses all records.
+//!
 //! `cargo run --example memory --features wire -- PORT [PORT THAT CLIENTS ARE SENT TO]`
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 
 // [
-use kafka_coordination::fetch::{FetchCache, PartitionRead};
+use kafka_coordination::fetch::{CacheConfig, FetchCache, PartitionRead};
 use kafka_coordination::producer::{
-    Origin, ProducerAppendError, ProducerConfig, ProducerStates, ProducerVerdict, RecordBatch,
+    FirstSequence, Origin, ProducerAppendError, ProducerConfig, ProducerStates, ProducerVerdict,
+    RecordBatch, RecordBatchError,
 };
 use kafka_coordination::wire::fetch::{FetchSender, ResponseBuilder, with_request};
 use kafka_coordination::wire::{Preamble, decode_request, encode_response};
-use kafka_coordination::{Clock, ErrorCode, SeededRandom, SystemClock, TopicId, TopicName};
+use kafka_coordination::{Clock, ErrorCode, SystemClock, TopicId, TopicName};
 // ]
 
 use kafka_coordination::wire::bytes::{Bytes, BytesMut};
@@ -37,7 +42,6 @@ use kafka_coordination::wire::kafka_protocol::messages::{
 };
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::hash::{BuildHasher, RandomState};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -61,23 +65,34 @@ struct Log {
 
 impl Default for Log {
     fn default() -> Self {
+        // [
+        // `Any` is safe because `append` closes the connection for a missing partition.
+        let config = ProducerConfig::recommended().with_first_sequence(FirstSequence::Any);
+        // ]
         Self {
             end: 0,
             batches: BTreeMap::new(),
             // [
-            producers: ProducerStates::new(ProducerConfig::recommended()),
+            producers: ProducerStates::new(config.with_hash_seed(rand::random())),
             // ]
         }
     }
 }
 
 /// Why a batch is not stored.
+#[derive(Debug, PartialEq)]
 enum Rejection {
     Respond(ErrorCode),
     Disconnect,
 }
 
 // [
+impl From<RecordBatchError> for Rejection {
+    fn from(error: RecordBatchError) -> Self {
+        Self::Respond(error.code())
+    }
+}
+
 impl From<ProducerAppendError> for Rejection {
     fn from(error: ProducerAppendError) -> Self {
         match error {
@@ -89,34 +104,55 @@ impl From<ProducerAppendError> for Rejection {
 }
 // ]
 
-#[derive(Default)]
 struct Broker {
     port: i32,
     logs: BTreeMap<(TopicName, i32), Log>,
     // [
     names: BTreeMap<TopicId, TopicName>,
-    producer_count: i64,
+    next_producer_id: i64,
     clock: SystemClock,
     sessions: FetchCache,
-    /// Generates session ids. In production, use a generator that clients cannot predict.
-    random: Option<SeededRandom>,
     // ]
+}
+
+impl Default for Broker {
+    fn default() -> Self {
+        Self {
+            port: 0,
+            logs: BTreeMap::new(),
+            // [
+            names: BTreeMap::new(),
+            // Producers outlive a restart. If a new one got the id of an old one, its batches
+            // would count as duplicates. This broker stores no counter, so it starts at random.
+            next_producer_id: rand::random_range(0..1 << 62),
+            clock: SystemClock::new(),
+            sessions: FetchCache::new(CacheConfig::default().with_hash_seed(rand::random())),
+            // ]
+        }
+    }
 }
 
 impl Broker {
     fn append(&mut self, topic: &TopicName, index: i32, batch: &Bytes) -> Result<i64, Rejection> {
+        // [
+        let records = RecordBatch::read(batch)?;
+        records.check_checksum()?;
+        records.check_from_client()?;
+        // ]
         if !(0..PARTITIONS).contains(&index) {
+            // [
+            // No state could keep the producer's next batch from overtaking this one.
+            if records.header().producer_id >= 0 {
+                return Err(Rejection::Disconnect);
+            }
+            // ]
             return Err(Rejection::Respond(ErrorCode::UnknownTopicOrPartition));
         }
         // A batch that is refused for its unknown topic could be overtaken by the next.
         let log = self.logs.entry((topic.clone(), index)).or_default();
         let base_offset = log.end;
         // [
-        let incoming = RecordBatch::read(batch).and_then(|batch| {
-            batch.check_from_client()?;
-            batch.producer_batch_at(base_offset)
-        });
-        let incoming = incoming.map_err(|error| Rejection::Respond(error.code()))?;
+        let incoming = records.producer_batch_at(base_offset)?;
         let now = self.clock.timestamp();
         log.producers.check_order(&incoming, now)?;
         let mut append = log.producers.append(Origin::Client);
@@ -189,8 +225,7 @@ impl Broker {
             // [
             let known_id = self.names.iter().find(|(_, name)| **name == topic).map(|(&id, _)| id);
             // With a counter, the id of a topic from before a restart would select another topic.
-            let random = || u128::from(RandomState::new().hash_one(&topic));
-            let id = known_id.unwrap_or_else(|| TopicId::from_u128(random() << 64 | random()));
+            let id = known_id.unwrap_or_else(|| TopicId::from_u128(rand::random()));
             self.names.insert(id, topic);
             // ]
             let partitions = (0..PARTITIONS).map(|partition| {
@@ -244,6 +279,11 @@ fn fetch(shared: &SharedBroker, request: &FetchRequest, version: i16) -> FetchRe
                 let log = logs.get(&(topic.clone(), requested.partition));
                 log.ok_or(ErrorCode::UnknownTopicOrPartition)
             };
+            let offset = requested.params.fetch_offset;
+            let log = log.and_then(|log| {
+                // After a restart, a consumer would otherwise skip the records below its offset.
+                (0..=log.end).contains(&offset).then_some(log).ok_or(ErrorCode::OffsetOutOfRange)
+            });
             let log = match log {
                 Ok(log) => log,
                 Err(error) => {
@@ -252,8 +292,7 @@ fn fetch(shared: &SharedBroker, request: &FetchRequest, version: i16) -> FetchRe
                     continue;
                 }
             };
-            let records =
-                log.batches.range(requested.params.fetch_offset.saturating_add(1)..).next();
+            let records = log.batches.range(offset + 1..).next();
             let records = records.map(|(_, batch)| batch.clone()).unwrap_or_default();
             size += records.len();
             let read = PartitionRead::new(requested.slot, log.end, 0);
@@ -261,17 +300,20 @@ fn fetch(shared: &SharedBroker, request: &FetchRequest, version: i16) -> FetchRe
             let data = data.with_high_watermark(log.end).with_last_stable_offset(log.end);
             fetched.push((requested.topic_id, topic, data.with_records(Some(records))));
         }
+        // An error goes out at once. A context with an error has no partitions.
+        let may_wait = context.partition_count() > 0 && reads.iter().all(|it| it.error().is_none());
         // ]
         let time_left = deadline.saturating_duration_since(Instant::now());
-        if size < usize::try_from(request.min_bytes).unwrap_or(0) && !time_left.is_zero() {
+        if may_wait
+            && size < usize::try_from(request.min_bytes).unwrap_or(0)
+            && !time_left.is_zero()
+        {
             broker =
                 shared.1.wait_timeout(broker, time_left).unwrap_or_else(PoisonError::into_inner).0;
             continue;
         }
         // [
-        let Broker { sessions, random, .. } = &mut *broker;
-        let random = random.get_or_insert_with(|| SeededRandom::new(1));
-        let result = sessions.finish(context, &mut reads, random, clock.monotonic());
+        let result = sessions.finish(context, &mut reads, &mut rand::rng(), clock.monotonic());
         let mut response = ResponseBuilder::of(version, &result);
         for (read, (id, topic, data)) in reads.iter().zip(fetched) {
             if read.is_included() {
@@ -308,8 +350,9 @@ fn respond(shared: &SharedBroker, request: RequestKind, version: i16) -> Option<
         // [
         RequestKind::InitProducerId(_) => {
             let mut broker = broker();
-            broker.producer_count += 1;
-            InitProducerIdResponse::default().with_producer_id(broker.producer_count.into()).into()
+            let id = broker.next_producer_id;
+            broker.next_producer_id += 1;
+            InitProducerIdResponse::default().with_producer_id(id.into()).into()
         }
         // ]
         _ => return None,
@@ -365,6 +408,8 @@ fn name(topic: &str) -> TopicName {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kafka_coordination::Timestamp;
+    use kafka_coordination::producer::{BatchHeader, encode_records};
     use kafka_coordination::wire::kafka_protocol::messages;
     use kafka_coordination::wire::kafka_protocol::messages::fetch_request::{
         FetchPartition, FetchTopic,
@@ -392,5 +437,91 @@ mod tests {
         let partitions = response.responses.iter().flat_map(|it| &it.partitions);
         let errors: Vec<_> = partitions.map(|it| it.error_code).collect();
         assert_eq!(errors, [ErrorCode::UnknownTopicId.code(), 0]);
+    }
+
+    /// A batch with one record.
+    fn batch(producer_id: i64, base_sequence: i32) -> Vec<u8> {
+        let mut header = BatchHeader::new(Timestamp::from_millis(1_000));
+        if producer_id >= 0 {
+            header = BatchHeader { producer_id, producer_epoch: 0, base_sequence, ..header };
+        }
+        encode_records(header, [(&b"k"[..], Some(&b"v"[..]))]).unwrap()
+    }
+
+    fn append(broker: &mut Broker, index: i32, batch: Vec<u8>) -> Result<i64, Rejection> {
+        broker.append(&name("orders"), index, &batch.into())
+    }
+
+    #[test]
+    fn a_producer_id_from_before_a_restart_is_not_assigned_again() {
+        let ids = [(); 2].map(|()| {
+            let shared = SharedBroker::default();
+            [(); 2].map(|()| {
+                let request = messages::InitProducerIdRequest::default().into();
+                match respond(&shared, request, 4) {
+                    Some(ResponseKind::InitProducerId(response)) => response.producer_id.0,
+                    other => panic!("{other:?}"),
+                }
+            })
+        });
+        let valid = ids.as_flattened().iter().filter(|id| **id >= 0);
+        assert_eq!(valid.collect::<std::collections::BTreeSet<_>>().len(), 4, "{ids:?}");
+    }
+
+    #[test]
+    fn a_producer_from_before_a_restart_goes_on() {
+        assert_eq!(append(&mut Broker::default(), 0, batch(7, 50)), Ok(0));
+    }
+
+    #[test]
+    fn a_batch_with_a_wrong_checksum_is_not_stored() {
+        let broker = &mut Broker::default();
+        let mut damaged = batch(7, 0);
+        *damaged.iter_mut().nth_back(1).unwrap() ^= 1;
+        assert_eq!(append(broker, 0, damaged), Err(Rejection::Respond(ErrorCode::CorruptMessage)));
+        assert_eq!(append(broker, 0, batch(8, 0)), Ok(0));
+    }
+
+    #[test]
+    fn a_missing_partition_gives_an_error_or_closes_the_connection_of_an_idempotent_producer() {
+        let broker = &mut Broker::default();
+        let unknown = Rejection::Respond(ErrorCode::UnknownTopicOrPartition);
+        assert_eq!(append(broker, PARTITIONS, batch(-1, 0)), Err(unknown));
+        assert_eq!(append(broker, PARTITIONS, batch(7, 0)), Err(Rejection::Disconnect));
+    }
+
+    /// Sends a fetch that may wait for an hour. Returns its error, and those of its partitions.
+    fn fetch_errors(session_epoch: i32, offsets: &[(i32, i64)]) -> (i16, Vec<i16>) {
+        let mut broker = Broker::default();
+        create(&mut broker, "orders");
+        let partitions = offsets.iter().map(|&(partition, offset)| {
+            FetchPartition::default().with_partition(partition).with_fetch_offset(offset)
+        });
+        let topic = FetchTopic::default().with_topic(messages::TopicName("orders".into()));
+        let request = FetchRequest::default()
+            .with_max_wait_ms(3_600_000)
+            .with_min_bytes(1)
+            .with_session_epoch(session_epoch)
+            .with_topics(vec![topic.with_partitions(partitions.collect())]);
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let shared = (Mutex::new(broker), Condvar::new());
+        std::thread::spawn(move || sender.send(fetch(&shared, &request, 12)).is_ok());
+        let response = receiver.recv_timeout(Duration::from_secs(60)).expect("the fetch waits");
+        let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+        (response.error_code, partitions.map(|it| it.error_code).collect())
+    }
+
+    #[test]
+    fn a_fetch_does_not_wait_with_an_error_or_without_partitions() {
+        let unknown = ErrorCode::UnknownTopicOrPartition.code();
+        assert_eq!(fetch_errors(0, &[(0, 0), (999, 0)]), (0, vec![0, unknown]));
+        for offset in [-1, 1] {
+            assert_eq!(
+                fetch_errors(0, &[(0, offset)]),
+                (0, vec![ErrorCode::OffsetOutOfRange.code()])
+            );
+        }
+        assert_eq!(fetch_errors(1, &[]), (ErrorCode::FetchSessionIdNotFound.code(), vec![]));
+        assert_eq!(fetch_errors(-1, &[]), (0, vec![]));
     }
 }

@@ -4,17 +4,21 @@
 
 // [
 use kafka_coordination::producer::{
-    Origin, ProducerAppendError, ProducerConfig, ProducerEntry, ProducerStates, ProducerVerdict,
-    RecordBatch,
+    FirstSequence, Origin, ProducerAppendError, ProducerConfig, ProducerEntry, ProducerStates,
+    ProducerVerdict, RecordBatch,
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 // ]
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::watch;
 
 const CORRUPT_MESSAGE: i16 = 2;
+pub(crate) const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
+
+/// A client's connection. It closes when this value becomes `true`.
+pub(crate) type Connection = watch::Sender<bool>;
 
 /// An object store in a directory. A put is atomic, and fails if the name exists. Its calls block,
 /// so the broker makes them in `block_in_place`.
@@ -22,13 +26,13 @@ pub(crate) struct Store(pub(crate) PathBuf);
 
 impl Store {
     pub(crate) fn put_if_absent(&self, name: &str, object: &[u8]) -> io::Result<()> {
-        static TEMP_FILE_COUNT: AtomicU64 = AtomicU64::new(0);
-        let temporary =
-            self.0.join(format!("draft-{}", TEMP_FILE_COUNT.fetch_add(1, Ordering::Relaxed)));
-        std::fs::write(&temporary, object)?;
-        let linked = std::fs::hard_link(&temporary, self.0.join(name));
-        std::fs::remove_file(&temporary)?;
-        linked
+        // A crash can leave this name as a link to a stored object, so it must never be used again.
+        let temporary = self.0.join(format!("draft-{:032x}", rand::random::<u128>()));
+        let result = std::fs::write(&temporary, object)
+            .and_then(|()| std::fs::hard_link(&temporary, self.0.join(name)));
+        // A file that stays does no harm, and must not make a stored object look like a failure.
+        _ = std::fs::remove_file(&temporary);
+        result
     }
 
     pub(crate) fn get(&self, name: &str) -> io::Result<Vec<u8>> {
@@ -54,6 +58,8 @@ pub(crate) struct Log {
     objects: BTreeMap<i64, String>,
     // [
     producers: ProducerStates,
+    /// The connections that have sent a batch, whether it was stored or not.
+    connections: Vec<Connection>,
     // ]
 }
 
@@ -85,10 +91,23 @@ impl Log {
             // ]
         }
         // [
-        let producers = ProducerStates::with_producers(ProducerConfig::recommended(), producers)
-            .map_err(io::Error::other)?;
+        // `Any` is safe because `reject_for_missing_partition` closes the connection.
+        let config = ProducerConfig::recommended().with_first_sequence(FirstSequence::Any);
+        let config = config.with_hash_seed(rand::random());
+        let mut producers =
+            ProducerStates::with_producers(config, producers).map_err(io::Error::other)?;
+        producers.set_map_end_offset(end);
+        let connections = Vec::new();
         // ]
-        Ok(Self { topic: topic.to_owned(), partition, prefix, end, objects, producers })
+        Ok(Self {
+            topic: topic.to_owned(),
+            partition,
+            prefix,
+            end,
+            objects,
+            producers,
+            connections,
+        })
     }
 
     /// Appends a batch. Returns its base offset, or an error code. If it fails, the caller closes
@@ -96,13 +115,23 @@ impl Log {
     pub(crate) fn append(
         &mut self,
         store: &Store,
+        connection: &Connection,
         mut batch: Vec<u8>,
         now: Timestamp,
     ) -> io::Result<Result<i64, i16>> {
+        // [
+        // A reload has closed the connection while this batch waited for the log's lock.
+        if *connection.borrow() {
+            return Err(ErrorKind::ConnectionAborted.into());
+        }
+        self.connections.retain(|it| !it.is_closed() && !it.same_channel(connection));
+        self.connections.push(connection.clone());
+        // ]
         let base_offset = self.end;
         let Some(count) = record_count(&batch) else { return Ok(Err(CORRUPT_MESSAGE)) };
         // [
         let header = RecordBatch::read(&batch).and_then(|batch| {
+            batch.check_checksum()?;
             batch.check_from_client()?;
             batch.producer_batch_at(base_offset)
         });
@@ -137,7 +166,14 @@ impl Log {
             // ]
             // Another broker has written the object, or this put has, despite its error. Should the
             // reload fail too, the next put finds the name taken.
+            // [
             drop(append);
+            // The new state does not know the refusals of this one, so a producer's later batch
+            // could overtake its refused one. On a new connection it sends them all, in order.
+            for connection in self.connections.drain(..) {
+                connection.send_replace(true);
+            }
+            // ]
             *self = Self::open(store, &self.topic, self.partition)?;
             return Err(error);
         }
@@ -165,6 +201,17 @@ impl Log {
 fn record_count(batch: &[u8]) -> Option<i64> {
     let last_offset_delta: [u8; 4] = batch.get(23..27)?.try_into().ok()?;
     Some(i64::from(i32::from_be_bytes(last_offset_delta)) + 1)
+}
+
+/// The result of a batch for a partition that the broker does not have, as in [`Log::append`].
+pub(crate) fn reject_for_missing_partition(batch: &[u8]) -> io::Result<Result<i64, i16>> {
+    // [
+    // No state could keep the producer's next batch from overtaking this one.
+    if RecordBatch::read(batch).is_ok_and(|it| it.header().producer_id >= 0) {
+        return Err(ErrorKind::NotFound.into());
+    }
+    // ]
+    Ok(Err(UNKNOWN_TOPIC_OR_PARTITION))
 }
 
 // [

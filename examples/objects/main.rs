@@ -6,21 +6,28 @@
 //! both are written atomically. For a complete broker on an object store, see `examples/diskless`,
 //! which is a host of `wire::standalone`.
 //!
+//! It leaves out step 11 of `docs/modules/producer.md`, the call of `expire`, so each partition
+//! keeps its idle producers. A fetch gets one batch of each partition, whatever its byte limits
+//! are. The directory that stands for the object store is not synced, so a power failure can lose
+//! acknowledged records, and producer ids can then repeat.
+//!
 //! `cargo run --example objects -- DIRECTORY PORT [PORT THAT CLIENTS ARE SENT TO]`
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 
 mod log;
+#[cfg(test)]
+mod tests;
 mod wire;
 
 // [
 use kafka_coordination::fetch::{
-    FetchCache, FetchMetadata, FetchParams, FetchRequest, PartitionRead, PartitionRequest,
-    response_topics,
+    CacheConfig, FetchCache, FetchMetadata, FetchParams, FetchRequest, PartitionRead,
+    PartitionRequest, response_topics,
 };
-use kafka_coordination::{Clock, ErrorCode, SeededRandom, SystemClock, TopicId};
+use kafka_coordination::{Clock, ErrorCode, SystemClock, TopicId};
 // ]
-use log::{Log, Store};
+use log::{Connection, Log, Store, UNKNOWN_TOPIC_OR_PARTITION, reject_for_missing_partition};
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -39,6 +46,7 @@ const PARTITIONS: i32 = 3;
 /// `Metadata`, `ApiVersions` and `InitProducerId`.
 const API_VERSIONS: [[i16; 3]; 6] =
     [[0, 3, 3], [1, 7, 7], [2, 1, 1], [3, 1, 1], [18, 0, 0], [22, 0, 0]];
+const INVALID_TOPIC_EXCEPTION: i16 = 17;
 
 /// The logs, by topic and partition.
 type Logs = HashMap<(String, i32), Arc<Mutex<Log>>>;
@@ -51,23 +59,37 @@ struct Broker {
     append_signal: watch::Sender<()>,
     // [
     next_producer_id: AtomicI64,
-    sessions: SyncMutex<(FetchCache, SeededRandom)>,
+    sessions: SyncMutex<FetchCache>,
     clock: SystemClock,
     // ]
 }
 
+/// Each topic exists, unless its name would lead out of the store's directory.
+fn is_topic(name: &str) -> bool {
+    !name.contains(std::path::is_separator)
+}
+
 impl Broker {
-    fn log(&self, topic: &str, partition: i32) -> io::Result<Arc<Mutex<Log>>> {
+    /// Returns `None` if there is no such partition.
+    fn log(&self, topic: &str, partition: i32) -> io::Result<Option<Arc<Mutex<Log>>>> {
+        if !is_topic(topic) || !(0..PARTITIONS).contains(&partition) {
+            return Ok(None);
+        }
         let logs = || self.logs.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (topic.to_owned(), partition);
         if let Some(log) = logs().get(&key) {
-            return Ok(Arc::clone(log));
+            return Ok(Some(Arc::clone(log)));
         }
         let log = block_in_place(|| Log::open(&self.store, topic, partition))?;
-        Ok(Arc::clone(logs().entry(key).or_insert_with(|| Arc::new(Mutex::new(log)))))
+        Ok(Some(Arc::clone(logs().entry(key).or_insert_with(|| Arc::new(Mutex::new(log))))))
     }
 
-    async fn produce(&self, request: &mut Reader<'_>, response: &mut Writer) -> Option<()> {
+    async fn produce(
+        &self,
+        connection: &Connection,
+        request: &mut Reader<'_>,
+        response: &mut Writer,
+    ) -> Option<()> {
         request.string()?;
         request.bytes(6)?;
         let batches = request.topics(|it| {
@@ -79,15 +101,19 @@ impl Broker {
         for (topic, partitions) in batches {
             let mut results = Vec::new();
             for (index, batch) in partitions {
-                let log = self.log(&topic, index).ok()?;
+                let Some(log) = self.log(&topic, index).ok()? else {
+                    results.push((index, reject_for_missing_partition(&batch).ok()?));
+                    continue;
+                };
                 let mut log = log.lock().await;
                 let now = self.clock.timestamp();
-                // After a reload only a closed connection keeps the next batch from overtaking.
-                results.push((index, block_in_place(|| log.append(&self.store, batch, now)).ok()?));
+                let result = block_in_place(|| log.append(&self.store, connection, batch, now));
+                // A reload can find new batches too.
+                self.append_signal.send_replace(());
+                results.push((index, result.ok()?));
             }
             topic_results.push((topic, results));
         }
-        self.append_signal.send_replace(());
         response.topics(&topic_results, |it, &(index, result)| {
             it.i32(index).i16(result.err().unwrap_or(0)).i64(result.unwrap_or(-1)).i64(-1);
         });
@@ -110,7 +136,7 @@ impl Broker {
         let template = FetchRequest::new(7, session);
         let (context, partitions) =
             template.with_lists(by_name(&requested), by_name(&forgotten), |request| {
-                let (cache, _) = &mut *self.sessions();
+                let mut cache = self.sessions();
                 let context = cache.begin(request, &(), self.clock.monotonic());
                 let visit = cache.visit(&context);
                 let partitions = visit
@@ -125,29 +151,31 @@ impl Broker {
             // [
             let (mut reads, mut fetched) = (Vec::new(), Vec::new());
             for (slot, topic, partition, params) in &partitions {
-                let log = self.log(topic, *partition).ok()?;
-                let log = log.lock().await;
-                let (read, records) =
-                    match block_in_place(|| log.read(&self.store, params.fetch_offset)) {
-                        Ok(records) => (PartitionRead::new(*slot, log.end, 0), records),
-                        Err(_) => {
-                            (PartitionRead::failed(*slot, ErrorCode::KafkaStorageError), Vec::new())
-                        }
-                    };
-                let data = (*partition, read.error().code(), log.end, records);
+                let (read, records) = match self.read(topic, *partition, params.fetch_offset).await
+                {
+                    Ok((end, records)) => (PartitionRead::new(*slot, end, 0), records),
+                    Err(error) => (PartitionRead::failed(*slot, error), Vec::new()),
+                };
+                let data = (*partition, read.error().code(), read.high_watermark(), records);
                 reads.push(read.with_records(data.3.len().try_into().ok()?));
                 fetched.push((TopicId::ZERO, Some(topic.clone()), data));
             }
+            // An error goes out at once. A context with an error has no partitions.
+            let may_wait =
+                context.partition_count() > 0 && reads.iter().all(|it| it.error().is_none());
             // ]
             let size: usize = fetched.iter().map(|(_, _, (.., records))| records.len()).sum();
-            if size >= min_bytes || timeout_at(deadline, append_signal.changed()).await.is_err() {
+            if !may_wait
+                || size >= min_bytes
+                || timeout_at(deadline, append_signal.changed()).await.is_err()
+            {
                 break (reads, fetched);
             }
         };
         // [
         let mut reads = reads;
-        let (cache, random) = &mut *self.sessions();
-        let result = cache.finish(context, &mut reads, random, self.clock.monotonic());
+        let now = self.clock.monotonic();
+        let result = self.sessions().finish(context, &mut reads, &mut rand::rng(), now);
         response.i32(0).i16(result.error as i16).i32(result.session_id);
         let topics = response_topics(7, &reads, fetched).into_iter();
         let topics = topics.filter_map(|it| Some((it.name?.to_string(), it.partitions)));
@@ -159,7 +187,24 @@ impl Broker {
     }
 
     // [
-    fn sessions(&self) -> std::sync::MutexGuard<'_, (FetchCache, SeededRandom)> {
+    /// Returns the log's end, and the batch that contains `offset`.
+    async fn read(
+        &self,
+        topic: &str,
+        index: i32,
+        offset: i64,
+    ) -> Result<(i64, Vec<u8>), ErrorCode> {
+        let log = self.log(topic, index).map_err(|_| ErrorCode::KafkaStorageError)?;
+        let log = log.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let log = log.lock().await;
+        if !(0..=log.end).contains(&offset) {
+            return Err(ErrorCode::OffsetOutOfRange);
+        }
+        let records = block_in_place(|| log.read(&self.store, offset));
+        Ok((log.end, records.map_err(|_| ErrorCode::KafkaStorageError)?))
+    }
+
+    fn sessions(&self) -> std::sync::MutexGuard<'_, FetchCache> {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
     // ]
@@ -171,13 +216,16 @@ impl Broker {
         for (topic, partitions) in requested {
             let mut offsets = Vec::new();
             for (index, timestamp) in partitions {
-                let log = self.log(&topic, index).ok()?;
-                offsets.push((index, if timestamp == -2 { 0 } else { log.lock().await.end }));
+                offsets.push(match self.log(&topic, index).ok()? {
+                    None => (index, UNKNOWN_TOPIC_OR_PARTITION, -1),
+                    Some(_) if timestamp == -2 => (index, 0, 0),
+                    Some(log) => (index, 0, log.lock().await.end),
+                });
             }
             topic_offsets.push((topic, offsets));
         }
-        response.topics(&topic_offsets, |it, &(index, offset)| {
-            it.i32(index).i16(0).i64(-1).i64(offset);
+        response.topics(&topic_offsets, |it, &(index, error, offset)| {
+            it.i32(index).i16(error).i64(-1).i64(offset);
         });
         Some(())
     }
@@ -191,6 +239,10 @@ impl Broker {
         };
         response.count(topics.len());
         for topic in topics {
+            if !is_topic(&topic) {
+                response.i16(INVALID_TOPIC_EXCEPTION).string(&topic).put([0]).count(0);
+                continue;
+            }
             response.i16(0).string(&topic).put([0]).i32(PARTITIONS);
             for partition in 0..PARTITIONS {
                 response.i16(0).i32(partition).i32(1).i32(1).i32(1).i32(1).i32(1);
@@ -199,8 +251,19 @@ impl Broker {
         Some(())
     }
 
+    /// Serves a client until it goes, or a log closes its connection.
+    async fn serve(&self, client: TcpStream) {
+        let (connection, mut is_closed) = watch::channel(false);
+        // No `await` lies between a put and its commit, so this never cancels half of an append.
+        tokio::select! {
+            biased;
+            _ = is_closed.changed() => {}
+            _ = self.handle_requests(client, &connection) => {}
+        }
+    }
+
     /// Handles one request after the other, until the client disconnects or sends an invalid one.
-    async fn serve(&self, mut client: TcpStream) -> Option<()> {
+    async fn handle_requests(&self, mut client: TcpStream, connection: &Connection) -> Option<()> {
         loop {
             let length =
                 client.read_u32().await.ok().filter(|it| *it <= 100 << 20)?.try_into().ok()?;
@@ -212,7 +275,7 @@ impl Broker {
             response.i32(request.i32()?);
             request.string()?;
             match api {
-                0 => self.produce(&mut request, &mut response).await?,
+                0 => self.produce(connection, &mut request, &mut response).await?,
                 1 => self.fetch(&mut request, &mut response).await?,
                 2 => self.list_offsets(&mut request, &mut response).await?,
                 3 => self.metadata(&mut request, &mut response)?,
@@ -255,13 +318,16 @@ async fn main() -> io::Result<()> {
     };
     let store = Store(directory.into());
     std::fs::create_dir_all(&store.0)?;
+    run(TcpListener::bind(("127.0.0.1", port)).await?, store, advertised).await
+}
+
+async fn run(listener: TcpListener, store: Store, advertised: u16) -> io::Result<()> {
     // [
     // Each broker start claims a block of producer ids, so that none is assigned twice.
     let previous_starts = store.list("start-")?.len();
     store.put_if_absent(&format!("start-{previous_starts}"), &[])?;
     let first_id = i64::try_from(previous_starts).unwrap_or(i64::MAX) << 32;
     // ]
-    let listener = TcpListener::bind(("127.0.0.1", port)).await?;
     let broker = Arc::new(Broker {
         port: advertised.into(),
         store,
@@ -269,12 +335,11 @@ async fn main() -> io::Result<()> {
         append_signal: watch::Sender::new(()),
         // [
         next_producer_id: AtomicI64::new(first_id),
-        // In production, use a generator that clients cannot predict.
-        sessions: SyncMutex::new((FetchCache::default(), SeededRandom::new(1))),
+        sessions: FetchCache::new(CacheConfig::default().with_hash_seed(rand::random())).into(),
         clock: SystemClock::new(),
         // ]
     });
-    println!("listening on 127.0.0.1:{port}");
+    println!("listening on {}", listener.local_addr()?);
     loop {
         let (client, _) = listener.accept().await?;
         let broker = Arc::clone(&broker);

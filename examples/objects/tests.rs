@@ -1,0 +1,217 @@
+//! The broker as a client sees it.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use kafka_coordination::producer::{BatchHeader, encode_records};
+use kafka_coordination::{ErrorCode, Timestamp};
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+
+use crate::log::Store;
+use crate::wire::{Reader, Writer};
+
+const FIRST_OBJECT: &str = "orders-0-00000000000000000000";
+const SECOND_OBJECT: &str = "orders-0-00000000000000000001";
+
+struct TempDirectory(PathBuf);
+
+impl TempDirectory {
+    fn new() -> Self {
+        let name = format!("kafka-coordination-objects-{:x}", rand::random::<u64>());
+        let path = std::env::temp_dir().join(name);
+        std::fs::create_dir(&path).unwrap();
+        Self(path)
+    }
+}
+
+impl Drop for TempDirectory {
+    fn drop(&mut self) {
+        _ = std::fs::remove_dir_all(&self.0);
+    }
+}
+
+/// A broker that runs until it is dropped.
+struct Server {
+    _runtime: Runtime,
+    port: u16,
+}
+
+impl Server {
+    fn start(directory: &TempDirectory) -> Self {
+        let runtime = Runtime::new().unwrap();
+        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        runtime.spawn(crate::run(listener, Store(directory.0.clone()), port));
+        Self { _runtime: runtime, port }
+    }
+
+    fn connect(&self) -> Client {
+        let stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
+        stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        Client(stream)
+    }
+}
+
+struct Client(TcpStream);
+
+impl Client {
+    /// Returns the body of the response, or `None` if the broker closes the connection.
+    fn call(&mut self, api: i16, version: i16, body: &Writer) -> Option<Vec<u8>> {
+        let (mut request, mut frame) = (Writer::default(), Writer::default());
+        request.i16(api).i16(version).i32(1).string("test").0.extend(&body.0);
+        self.0.write_all(&frame.bytes(&request.0).0).unwrap();
+        self.response()
+    }
+
+    fn response(&mut self) -> Option<Vec<u8>> {
+        let mut length = [0; 4];
+        if self.0.peek(&mut length).expect("a response, or the end of the connection") == 0 {
+            return None;
+        }
+        self.0.read_exact(&mut length).unwrap();
+        let mut response = vec![0; u32::from_be_bytes(length).try_into().unwrap()];
+        self.0.read_exact(&mut response).unwrap();
+        Some(response.split_off(4))
+    }
+
+    /// Returns the error code and the base offset.
+    fn produce_to(&mut self, topic: &str, partition: i32, batch: &[u8]) -> Option<(i16, i64)> {
+        let mut request = Writer::default();
+        request.i16(-1).i16(-1).i32(1_000).count(1).string(topic);
+        let response = self.call(0, 3, request.count(1).i32(partition).bytes(batch))?;
+        let topics = Reader(&response).topics(|it| Some((it.i32()?, it.i16()?, it.i64()?)));
+        let (_, error, base_offset) = topics.unwrap()[0].1[0];
+        Some((error, base_offset))
+    }
+
+    fn produce(&mut self, batch: &[u8]) -> Option<(i16, i64)> {
+        self.produce_to("orders", 0, batch)
+    }
+
+    /// Sends a fetch that may wait for an hour. Returns its error code, and those of its partitions.
+    fn fetch(&mut self, session: (i32, i32), offsets: &[(i32, i64)]) -> (i16, Vec<i16>) {
+        let mut request = Writer::default();
+        request.i32(-1).i32(3_600_000).i32(1).i32(1 << 20).put([0]).i32(session.0).i32(session.1);
+        request.topics(&vec![("orders".into(), offsets.into())], |it, &(partition, offset)| {
+            it.i32(partition).i64(offset).i64(-1).i32(1 << 20);
+        });
+        let response = self.call(1, 7, request.count(0)).unwrap();
+        let mut response = Reader(&response);
+        let (_, error, _) = (response.i32(), response.i16().unwrap(), response.i32());
+        let topics = response.topics(|it| {
+            let (_, error, _, size) = (it.i32()?, it.i16()?, it.bytes(28)?, it.i32()?);
+            it.bytes(size.try_into().ok()?).and(Some(error))
+        });
+        (error, topics.unwrap().into_iter().flat_map(|(_, errors)| errors).collect())
+    }
+}
+
+/// A batch with one record from 1970.
+fn batch(producer_id: i64, base_sequence: i32) -> Vec<u8> {
+    let mut header = BatchHeader::new(Timestamp::from_millis(1_000));
+    if producer_id >= 0 {
+        header = BatchHeader { producer_id, producer_epoch: 0, base_sequence, ..header };
+    }
+    encode_records(header, [(&b"k"[..], Some(&b"v"[..]))]).unwrap()
+}
+
+#[test]
+fn a_batch_with_a_wrong_checksum_is_not_stored() {
+    let directory = TempDirectory::new();
+    let server = Server::start(&directory);
+    let mut client = server.connect();
+    let mut damaged = batch(7, 0);
+    *damaged.iter_mut().nth_back(1).unwrap() ^= 1;
+    assert_eq!(client.produce(&damaged), Some((ErrorCode::CorruptMessage.code(), -1)));
+    assert_eq!(client.produce(&batch(8, 0)), Some((0, 0)));
+}
+
+#[test]
+fn a_missing_partition_gives_an_error_or_closes_the_connection_of_an_idempotent_producer() {
+    let directory = TempDirectory::new();
+    let server = Server::start(&directory);
+    let unknown = Some((ErrorCode::UnknownTopicOrPartition.code(), -1));
+    for (topic, partition) in [("orders", 999), ("orders", 3), ("orders", -1), ("./orders", 0)] {
+        assert_eq!(server.connect().produce_to(topic, partition, &batch(-1, 0)), unknown);
+        assert_eq!(server.connect().produce_to(topic, partition, &batch(7, 0)), None);
+    }
+    assert_eq!(Store(directory.0.clone()).list("").unwrap(), ["start-0"]);
+}
+
+#[test]
+fn a_fetch_does_not_wait_with_an_error_or_without_partitions() {
+    let directory = TempDirectory::new();
+    let server = Server::start(&directory);
+    let mut client = server.connect();
+    let unknown = ErrorCode::UnknownTopicOrPartition.code();
+    assert_eq!(client.fetch((0, 0), &[(0, 0), (999, 0)]), (0, vec![0, unknown]));
+    let out_of_range = ErrorCode::OffsetOutOfRange.code();
+    for offset in [-1, 1, i64::MAX] {
+        assert_eq!(client.fetch((0, -1), &[(0, offset)]), (0, vec![out_of_range]));
+    }
+    assert_eq!(client.fetch((-5, 1), &[]), (ErrorCode::FetchSessionIdNotFound.code(), vec![]));
+    assert_eq!(client.fetch((0, -1), &[]), (0, vec![]));
+}
+
+#[test]
+fn a_reload_closes_each_connection_that_has_sent_a_batch_for_the_partition() {
+    let directory = TempDirectory::new();
+    let server = Server::start(&directory);
+    let [mut stored, mut rejected, mut elsewhere, mut failing] = [(); 4].map(|()| server.connect());
+    assert_eq!(stored.produce(&batch(7, 0)), Some((0, 0)));
+    let gap = Some((ErrorCode::OutOfOrderSequenceNumber.code(), -1));
+    assert_eq!(rejected.produce(&batch(7, 5)), gap);
+    assert_eq!(elsewhere.produce_to("orders", 1, &batch(7, 0)), Some((0, 0)));
+
+    // Another broker takes the name of the next object.
+    std::fs::write(directory.0.join(SECOND_OBJECT), batch(-1, 0)).unwrap();
+    assert_eq!(failing.produce(&batch(8, 0)), None);
+    assert_eq!([stored.response(), rejected.response()], [None, None]);
+    assert_eq!(elsewhere.produce_to("orders", 1, &batch(7, 1)), Some((0, 1)));
+    assert_eq!(server.connect().produce(&batch(8, 0)), Some((0, 2)));
+}
+
+#[test]
+fn a_temporary_name_that_a_crash_has_left_overwrites_no_object() {
+    let directory = TempDirectory::new();
+    let store = Store(directory.0.clone());
+    store.put_if_absent(FIRST_OBJECT, b"first").unwrap();
+    for count in 0..200 {
+        let leftover = directory.0.join(format!("draft-{count}"));
+        std::fs::hard_link(directory.0.join(FIRST_OBJECT), leftover).unwrap();
+    }
+    store.put_if_absent(SECOND_OBJECT, b"second").unwrap();
+    assert_eq!(store.get(FIRST_OBJECT).unwrap(), b"first");
+    assert_eq!(store.get(SECOND_OBJECT).unwrap(), b"second");
+}
+
+#[test]
+fn five_retries_of_old_records_are_recognised_after_a_restart() {
+    let directory = TempDirectory::new();
+    for _ in 0..2 {
+        let server = Server::start(&directory);
+        let mut client = server.connect();
+        for sequence in 0..5 {
+            assert_eq!(client.produce(&batch(7, sequence)), Some((0, sequence.into())));
+        }
+    }
+}
+
+#[test]
+fn an_object_of_release_0_1_10_opens() {
+    // The first batch of producer 7, and its entry.
+    let hex = "00000000000000000000003affffffff022ca1ec5600000000000000000000000003e8000000000000\
+        03e800000000000000070000000000000000000110000000026b0276000000000000000007010001d00f01020\
+        0000000";
+    let bytes = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16));
+    let directory = TempDirectory::new();
+    let object: Result<Vec<u8>, _> = bytes.collect();
+    std::fs::write(directory.0.join(FIRST_OBJECT), object.unwrap()).unwrap();
+    let server = Server::start(&directory);
+    let mut client = server.connect();
+    assert_eq!(client.produce(&batch(7, 0)), Some((0, 0)));
+    assert_eq!(client.produce(&batch(7, 1)), Some((0, 1)));
+}
