@@ -3,6 +3,10 @@
 //!
 //! The broker marks changed partitions in its session cache, so it reads no others.
 //!
+//! Copy the code of `docs/modules/fetch.md`, and not this file. It leaves out step 5, the wait for
+//! records, so an idle consumer would fetch without a pause. Its session ids are predictable. It
+//! installs no `tracing` subscriber, and so sees no warning of the crate.
+//!
 //! `cargo run -p kafka-coordination-tour --bin fetch`
 
 #![allow(clippy::std_instead_of_alloc, reason = "a program, which has the standard library")]

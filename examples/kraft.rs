@@ -2,7 +2,7 @@
 //!
 //! The nodes acknowledge writes, make and install snapshots, recover from a crash, and change the
 //! voters. `docs/modules/kraft.md` explains each step. Copy the folder `kraft_server`, and not this
-//! file.
+//! file, which installs no `tracing` subscriber, and so sees no warning of the crate.
 //!
 //! `cargo run -p kafka-coordination-tour --bin kraft`
 

@@ -5,7 +5,8 @@
 //! stores no group, so after a restart the members join again. `main` plays two consumers.
 //!
 //! The broker must be the only coordinator of its groups. Groups of the consumer protocol (KIP-848)
-//! also need the broker's topics: see `examples/group`.
+//! also need the broker's topics: see `examples/group`. This coordinator hears of no topic, so your
+//! store must drop the offsets of a deleted one, or consumers skip records when it is created again.
 //!
 //! `cargo run --example membership`
 
@@ -234,6 +235,8 @@ fn assign(groups: &Membership, leader: &str, generation: i32, owner: &str) {
 }
 
 fn main() {
+    // The crate reports the mistakes of a host only in this log.
+    tracing_subscriber::fmt().with_writer(std::io::stderr).log_internal_errors(false).init();
     serve(|groups| {
         let mut stored_offset = None;
         let mut commit = |member_id: &str, epoch, offset| {

@@ -383,6 +383,10 @@ fn serve(shared: &SharedBroker, mut client: TcpStream) -> Result<(), Box<dyn Err
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
+    // [
+    // The crate reports the mistakes of a host only in this log.
+    tracing_subscriber::fmt().with_writer(std::io::stderr).log_internal_errors(false).init();
+    // ]
     let ports: Result<Vec<u16>, _> = std::env::args().skip(1).map(|port| port.parse()).collect();
     let ports = ports?;
     let (&port, &advertised) = ports.first().zip(ports.last()).ok_or("memory PORT")?;

@@ -1,6 +1,9 @@
 //! Two brokers replicate a topic on the `broker` layer: a write, idle fetches, and a failover after
 //! which the old leader truncates a record that was never committed.
 //!
+//! Its clock stands still, so it runs no timer. No write would time out, no follower would leave the
+//! ISR, and no producer would expire.
+//!
 //! `cargo run --features cluster,wire --example replication`
 #![allow(clippy::std_instead_of_alloc, reason = "a program, which has the standard library")]
 

@@ -2,14 +2,19 @@
 //! deletion. Each step prints the stored topology epoch of the committed record, the plugin's
 //! content, and what the broker does.
 //!
+//! Copy the code of `docs/modules/topology.md`, and not this file. Its clock stands still, so it
+//! leaves out `handle_timeout`, without which an empty group keeps its description and never
+//! expires. It also leaves out `classic_join`, so a classic member could not take over such a group.
+//! It installs no `tracing` subscriber, and so sees no warning of the crate.
+//!
 //! `cargo run -p kafka-coordination-tour --bin topology`
 
 #![allow(clippy::panic, reason = "a program that panics on an unexpected effect")]
 
 use kafka_coordination::topology::{
-    Belief, Describe, Described, Description, Ending, Fencing, Groups, Heartbeat, InMemoryPlugin,
-    Life, OperationId, Plugin, PushRequest, StoredEpoch, StreamsGroup, TopologyConfig,
-    TopologyEffect, TopologyEpoch, TopologyManager,
+    Belief, Describe, Described, Description, Ending, Fencing, GetEnding, Groups, Heartbeat,
+    InMemoryPlugin, Life, OperationId, Plugin, PushRequest, StoredEpoch, StreamsGroup,
+    TopologyConfig, TopologyEffect, TopologyEpoch, TopologyManager,
 };
 use kafka_coordination::{ErrorCode, Monotonic, SeededRandom};
 
@@ -237,7 +242,7 @@ impl Broker {
         }
     }
 
-    fn describe(&self, event: &str) {
+    fn describe(&mut self, event: &str) {
         let described = Described {
             is_requested: true,
             error: ErrorCode::None,
@@ -248,9 +253,14 @@ impl Broker {
             Describe::Answer(status) => status.name().to_owned(),
             Describe::Ask(epoch) => {
                 let description = self.plugin.get(GROUP, epoch);
-                format!("serves \"{}\"", description.copied().unwrap_or_default())
+                // Without this report, a description that the plugin has lost is never requested.
+                let ending = description.map_or(GetEnding::Missing, |_| GetEnding::Found);
+                let status = self.manager.described(GROUP, epoch, ending, &self.log);
+                description
+                    .map_or_else(|| status.name().to_owned(), |it| format!("serves \"{it}\""))
             }
         };
         self.print_row(event, &response);
+        self.execute_effects("");
     }
 }

@@ -1,6 +1,9 @@
 //! A tour of the five modules. This program is the host: it has the logs, the clock and the
 //! metadata, and the crate makes each decision in the last column of the output.
 //!
+//! Each function shows a few calls, and leaves out the other steps of its guide in `docs/modules`,
+//! such as timers and restarts. A broker that copied it would lose records, so copy the guides.
+//!
 //! `cargo run -p kafka-coordination-tour`
 
 #![allow(clippy::wildcard_imports, reason = "each function shows one module")]

@@ -6,6 +6,8 @@
 //! `cargo run -p kafka-coordination-tour --bin transaction`.
 //!
 //! No group coordinator takes part. `examples/exactly_once.rs` commits offsets in transactions.
+//! The clock stands still, so this host leaves out `handle_timeout`, and would never abort an
+//! abandoned transaction. Its partitions have no producer state, so they would store a retry twice.
 
 #![allow(clippy::panic, clippy::std_instead_of_alloc, reason = "a program that fails by panicking")]
 

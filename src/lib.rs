@@ -36,7 +36,7 @@
 //! producers.check_order(&batch_at(0), now)?;
 //! let mut append = producers.append(Origin::Client);
 //! assert_eq!(append.push(&batch_at(0))?, ProducerVerdict::New);
-//! // The host writes the batch here. If that fails, it calls `refuse` and does not commit.
+//! // The host writes the batch here. If it is surely not stored, the host calls `refuse` instead.
 //! append.commit(now);
 //!
 //! // The response is lost, so the client retries. The host responds with the original offset.

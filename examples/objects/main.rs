@@ -310,6 +310,10 @@ fn by_name<T: Copy>(topics: &wire::Topics<T>) -> impl Iterator<Item = (TopicId, 
 
 #[tokio::main]
 async fn main() -> io::Result<()> {
+    // [
+    // The crate reports the mistakes of a host only in this log.
+    tracing_subscriber::fmt().with_writer(io::stderr).log_internal_errors(false).init();
+    // ]
     let mut arguments = std::env::args().skip(1);
     let directory = arguments.next().unwrap_or_default();
     let ports: Vec<u16> = arguments.filter_map(|port| port.parse().ok()).collect();

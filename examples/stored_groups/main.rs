@@ -12,6 +12,8 @@
 //!
 //! A copy needs this crate with the feature `wire`, and `crc32c`, `rand`, `regex`, `tracing` and
 //! `tracing-subscriber`. The files in the directory are no promised format.
+//!
+//! It never calls `configure`, so each group has the broker's config.
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 

@@ -17,7 +17,8 @@
 //! # A fetch
 //!
 //! A fetch takes three steps: begin, visit, finish. The host reads its logs between the second and
-//! the third step, and the cache is not borrowed meanwhile.
+//! the third step, and the cache is not borrowed meanwhile. This example never waits for records,
+//! as step 5 of the guide does, so an idle consumer would fetch without a pause.
 //!
 //! ```
 //! use kafka_coordination::fetch::{
@@ -45,6 +46,8 @@
 //!         reads.push(read.with_records(u32::try_from(records * 100).unwrap_or(0)));
 //!     }
 //!     let response = cache.finish(context, &mut reads, &mut random, now);
+//!     // The response also has this error, which tells a client that its session is gone.
+//!     assert_eq!(response.error, ErrorCode::None);
 //!     let included = reads.iter().filter(|read| read.is_included());
 //!     (response.session_id, included.map(|read| read.records_size()).collect::<Vec<_>>())
 //! };

@@ -210,7 +210,8 @@ impl FetchRequest<'_> {
     /// partitions. Both iterators yield partitions in wire order, each with its topic's id and
     /// name. The id is used from version 13 on, the name in older versions.
     ///
-    /// O(partitions).
+    /// O(partitions). The example never waits for records, so an idle consumer would fetch without a
+    /// pause.
     ///
     /// ```
     /// use kafka_coordination::fetch::{
@@ -251,16 +252,18 @@ impl FetchRequest<'_> {
     ///     }
     ///     let response = cache.finish(context, &mut reads, &mut random, now);
     ///     // Group the included partitions by topic.
-    ///     (response.session_id, response_topics(12, &reads, found))
+    ///     (response, response_topics(12, &reads, found))
     /// };
     ///
     /// let partitions = vec![Partition { index: 0, offset: 5 }, Partition { index: 1, offset: 0 }];
-    /// let (session_id, topics) = serve(FetchMetadata::INITIAL, &[("orders", partitions)], &[]);
+    /// let (response, topics) = serve(FetchMetadata::INITIAL, &[("orders", partitions)], &[]);
+    /// // The client gets the error, the session id and the topics.
+    /// assert!(response.error.is_none());
     /// assert_eq!(topics[0].name.as_deref(), Some("orders"));
     /// assert_eq!(topics[0].partitions, ["0 from 5", "1 from 0"]);
     ///
     /// // The consumer goes on in partition 0, and forgets partition 1.
-    /// let next = FetchMetadata::new_incremental(session_id);
+    /// let next = FetchMetadata::new_incremental(response.session_id);
     /// let requested = [("orders", vec![Partition { index: 0, offset: 50 }])];
     /// let (_, topics) = serve(next, &requested, &[("orders", vec![1])]);
     /// assert_eq!(topics[0].partitions, ["0 from 50"]);

@@ -54,6 +54,9 @@
 //!
 //! # Example: the first member joins a classic group
 //!
+//! This log is in memory and cannot fail. On a disk, call `committed` only after the sync, or a crash
+//! loses acknowledged commits. The example has no topics, and so leaves out `image_changed`.
+//!
 //! ```
 //! use kafka_coordination::group::{
 //!     ClassicGroupError, GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupProtocol,
@@ -104,7 +107,8 @@
 //! };
 //! let mut groups = GroupCoordinator::new(GroupConfig::default());
 //! for (key, value) in &log {
-//!     groups.replay(key, value.as_deref())?;
+//!     // The coordinator logs and skips a record that it cannot decode. The others must load.
+//!     _ = groups.replay(key, value.as_deref());
 //! }
 //! let end_offset = log.len() as i64;
 //! groups.loaded_at(end_offset, end_offset, env);

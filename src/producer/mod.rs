@@ -8,13 +8,18 @@
 //! After a restart it is rebuilt from the log, or from a snapshot in Kafka's file format and the
 //! log after the snapshot.
 //!
+//! The examples on this page have one partition, fixed producer ids and no connections. So they
+//! leave out steps 1, 6, 9 and 10 of the guide, without which a broker loses records. Most also leave
+//! out [`expire`](ProducerStates::expire), and so keep idle producers.
+//!
 //! ```
 //! use kafka_coordination::producer::{
 //!     Content, Origin, ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict,
 //! };
 //! use kafka_coordination::{ErrorCode, Timestamp};
 //!
-//! /// Returns the base offset for the response. `written` stands for the log's write.
+//! /// Returns the base offset for the response. `written` stands for the log's write, and its
+//! /// error means that the batch is surely not stored.
 //! fn produce(
 //!     states: &mut ProducerStates,
 //!     batch: ProducerBatch,
@@ -80,7 +85,8 @@
 //!    [`commit`](HeldAppend::commit). Do this also for batches without a producer id, since the
 //!    state follows the log's offsets. A follower pushes with [`Origin::Replication`].
 //! 4. If a batch gets a retriable error in place of its write, call
-//!    [`refuse`](ProducerStates::refuse): see [Refusals](#refusals).
+//!    [`refuse`](ProducerStates::refuse): see [Refusals](#refusals). If the outcome of a write is
+//!    unknown, as after a timeout, do what step 2 says of a truncation instead.
 //! 5. Every ten minutes, call [`expire`](ProducerStates::expire). Without it, memory grows.
 //!
 //! A host with transactions also makes the calls of [an append](#an-append). It reports each move
@@ -99,6 +105,7 @@
 //! | mistake | result |
 //! | --- | --- |
 //! | A batch gets a retriable error, and `refuse` is not called. | The next batch of a new producer is stored in its place, and librdkafka reports both as delivered. The recommended config prevents that only in a log that has never had a record. |
+//! | `refuse` is called for a write that may have succeeded, and the state is kept. | The retry is stored twice. |
 //! | The connection stays open after a retriable error that no state remembers, as [Refusals](#refusals) lists. | The same. |
 //! | Only some batches are not committed, as when a task is cancelled after its write, or a replay stops early. | Their retries are stored twice. |
 //! | A replay does not end with `set_map_end_offset`, and the host [checks batches at the map end offset](#storage-that-assigns-offsets). | A log that retention has emptied counts as new. A producer that goes on gets `OUT_OF_ORDER_SEQUENCE_NUMBER`, and librdkafka fails. |
@@ -130,7 +137,8 @@
 //! # An append
 //!
 //! An append takes three steps: validate, write, commit. An append that is dropped changes nothing.
-//! If the write fails, report the [refusal](#refusals).
+//! If the batch is surely not stored, report the [refusal](#refusals). If the outcome of the write is
+//! unknown, replace the state, and close the connections that have sent a batch for the partition.
 //!
 //! ```
 //! use kafka_coordination::Timestamp;
@@ -151,7 +159,7 @@
 //!         // A retry: the log already has the batch, so respond with its original offset.
 //!         return Ok(original.first_offset());
 //!     }
-//!     // The log writes the batch here. If it fails, return the error of `states.refuse`.
+//!     // The log writes here. If the batch is surely not stored, return the error of `refuse`.
 //!     states.commit(append, now).map_err(|_| ProducerAppendError::Superseded)?;
 //!     // If the batch ended a transaction, the last stable offset advances only after the
 //!     // transaction is confirmed here and `on_high_watermark` reports its marker as replicated.
@@ -303,7 +311,9 @@
 //!     if let ProducerVerdict::Duplicate(original) = append.push(&batch)? {
 //!         return Ok(original.first_offset());
 //!     }
-//!     // One atomic write. If it fails, return the error of `states.refuse`.
+//!     // One atomic write. If it has surely failed, return the error of `states.refuse`.
+//!     // If it may have succeeded, its retry would be stored twice. So load a new state from
+//!     // the storage, and close each connection that has sent a batch for this partition.
 //!     storage.batches.push(batch);
 //!     for (producer_id, entry) in append.staged() {
 //!         storage.producers.insert(producer_id, entry.to_bytes());
@@ -341,6 +351,7 @@
 //!     producers.push((producer_id, ProducerEntry::from_bytes(bytes)?));
 //! }
 //! let mut states = ProducerStates::with_producers(config, producers)?;
+//! states.set_map_end_offset(10);
 //! let retry = ProducerBatch { base_offset: 10, last_offset: 19, ..batch };
 //! assert_eq!(write(&mut storage, &mut states, retry, now), Ok(0));
 //!
@@ -371,8 +382,9 @@
 //!
 //! A future that is dropped between the write and the commit, as by a request's timeout, leaves the
 //! batch unrecorded, and its retry is written again. Run the steps in a task that is never
-//! cancelled, or rebuild the state from the storage before the next check. On the `broker` layer,
-//! `PartitionLog::begin_write` enforces that.
+//! cancelled, or rebuild the state from the storage before the next check, and then [close the
+//! producers' connections](#refusals). On the `broker` layer, `PartitionLog::begin_write` enforces
+//! the rebuild.
 //!
 //! ```
 //! use kafka_coordination::producer::{
@@ -381,6 +393,7 @@
 //! use kafka_coordination::{ErrorCode, Timestamp};
 //!
 //! /// Returns the base offset. `write` stores the batch, at a higher offset than all earlier ones.
+//! /// Its error means that the batch is surely not stored.
 //! fn produce(
 //!     states: &mut ProducerStates,
 //!     batch: ProducerBatch,
@@ -398,7 +411,8 @@
 //!     if let ProducerVerdict::Duplicate(original) = verdict.map_err(|error| error.code())? {
 //!         return Ok(original.first_offset());
 //!     }
-//!     // If the outcome of the write is unknown, also rebuild `states` from the storage.
+//!     // If the outcome is unknown, rebuild `states` from the storage instead. The new state
+//!     // knows no refusal, so close each connection that has sent a batch for this partition.
 //!     let base_offset = write().map_err(|code| states.refuse(&batch, code, now).code())?;
 //!     let mut append = states.append(Origin::Replication);
 //!     let _new = append.push(&at(base_offset)).map_err(|error| error.code())?;

@@ -331,6 +331,9 @@ impl ProducerStates {
     /// clients retry after `code`, [`check_order`](Self::check_order) gives the producer's later
     /// batches the same code until this one is stored. O(log refusals); O(refusals) at their limit.
     ///
+    /// If a write may have succeeded, its retry would be stored twice. Then replace the state instead,
+    /// and [close the producers' connections](super#refusals).
+    ///
     /// The error is [`Refused`](ProducerAppendError::Refused), or at the limit
     /// [`TooManyRefusals`](ProducerAppendError::TooManyRefusals): then close the connection.
     pub fn refuse(

@@ -80,6 +80,9 @@
 //!    [`next_deadline`](TopologyManager::next_deadline), and
 //!    [`unloaded`](TopologyManager::unloaded) when another broker takes the shard over.
 //!
+//! The example leaves out `heartbeat`, without which no member is asked for its description. It also
+//! leaves out step 6, without which an empty group never expires.
+//!
 //! ```
 //! use kafka_coordination::topology::{
 //!     Belief, Description, Ending, Fencing, Groups, InMemoryPlugin, Life, OperationId, Plugin,
@@ -177,9 +180,12 @@
 //!                         }
 //!                     }
 //!                 }
-//!                 // Continue the classic member's join.
+//!                 // Continue the classic member's join, which converts the group if it may.
 //!                 TopologyEffect::Join { group_id, .. } => {
-//!                     println!("a classic member joins {group_id}");
+//!                     if manager.may_remove(&group_id, log.latest.get(&*group_id)) {
+//!                         log.latest.remove(&*group_id);
+//!                         manager.observe(&group_id, None);
+//!                     }
 //!                 }
 //!                 // Send a response.
 //!                 TopologyEffect::AnswerPush { result, .. } => println!("push: {result:?}"),

@@ -24,6 +24,9 @@
 //!
 //! # Commit and fetch
 //!
+//! The example leaves out the [other calls](#other-calls-of-the-host), without which no offset expires
+//! and no write times out.
+//!
 //! ```
 //! use kafka_coordination::group::offsets::{
 //!     Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, Offsets, OffsetsAnswer,

@@ -11,6 +11,9 @@
 //!
 //! # An application starts
 //!
+//! The example leaves out the timer and the changes of topics. Without them no dead member expires,
+//! and a new partition gets no task.
+//!
 //! ```
 //! use kafka_coordination::group::streams::{StreamsConfig, StreamsHeartbeat, Task};
 //! use kafka_coordination::group::{

@@ -147,7 +147,7 @@ struct Context<'a> {
 ///
 /// **Copy the repository's `examples/kraft_server`, and read `docs/modules/kraft.md`.** They have the
 /// messages, snapshots, restarts and voter changes. This example shows only the life of a write, on
-/// the only voter of a quorum, with a log in memory.
+/// the only voter of a quorum, with a log in memory. It stores nothing, so a crash loses all records.
 ///
 /// ```
 /// use kafka_coordination::kraft::message::LogBatch;

@@ -17,6 +17,9 @@ use alloc::collections::BTreeSet;
 /// No batch is kept, so the log need not fit into memory. Memory is O(epochs + snapshots + voter
 /// changes).
 ///
+/// The example does not compare the log with its synced end offset, as step 2 of
+/// `docs/modules/kraft.md` does. Without that, a node with a damaged log can lose committed records.
+///
 /// ```
 /// use kafka_coordination::kraft::log::{OffsetAndEpoch, decode_log_batches, encode_data_batch};
 /// use kafka_coordination::kraft::voters::{ListenerName, VoterSet};

@@ -224,6 +224,9 @@ impl EffectSink for EffectQueue {
 /// is the response to its request. A cell with "ends" has no response left to send. A record that
 /// was written stays in the log.
 ///
+/// The example leaves out [`handle_timeout`](Self::handle_timeout) and [`close`](Self::close), without
+/// which a change that cannot complete gets no response.
+///
 /// ```
 /// use kafka_coordination::kraft::message::{Acknowledge, AddVoter};
 /// use kafka_coordination::kraft::log::{ControlRecord, LogVoters};
