@@ -44,9 +44,9 @@
 //! (the broker that embeds this crate) passes in requests, the time, and the results of appends; it
 //! [polls](GroupCoordinator::poll) outputs, and executes them in order.
 //!
-//! A [`GroupShard`](crate::broker::GroupShard) joins the coordinator to its log, and makes most of
-//! the calls on this page. Start there, unless the host has a store of its own kind. Then follow
-//! `docs/modules/group.md`, and copy `examples/stored_groups` of the repository.
+//! Start at [`GroupCoordinator`], with the guide `docs/modules/group.md` and its host to copy,
+//! `examples/stored_groups`. On the `broker` layer, a [`GroupShard`](crate::broker::GroupShard) makes
+//! most calls for you.
 //!
 //! A broker that keeps committed offsets in a store of its own can take only the membership from the
 //! coordinator, and needs no log for it. Copy `examples/membership.rs` of the repository: it has the
