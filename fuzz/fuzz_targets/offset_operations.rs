@@ -148,7 +148,7 @@ fn run(mut input: Input<'_>) {
                 let due_groups: Vec<String> =
                     offsets.due_groups(time).map(|id| id.to_string()).collect();
                 for group in due_groups {
-                    offsets.expire(&group, view.map(|view| (view, &[][..])), now, time);
+                    _ = offsets.expire(&group, view.map(|view| (view, &[][..])), now, time);
                 }
             }
             8 => offsets.handle_timeout(now),

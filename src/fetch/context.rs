@@ -221,6 +221,7 @@ pub struct FetchPartition<'a> {
 ///
 /// Returned by [`FetchCache::visit`](super::FetchCache::visit).
 #[derive(Clone, Debug)]
+#[must_use = "these partitions must be read"]
 pub struct Visit<'a> {
     entries: &'a [Entry],
     topics: &'a [Topic],

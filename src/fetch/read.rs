@@ -225,6 +225,7 @@ impl PartitionRead {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(alias = "FetchResponse")]
+#[must_use = "the response must have this error and this session id"]
 pub struct FetchAnswer {
     /// The top-level error.
     pub error: ErrorCode,
@@ -288,6 +289,7 @@ pub struct ResponseTopic<T> {
 /// [`ResponseTopic`]. O(reads).
 ///
 /// [`FetchRequest::with_lists`](super::FetchRequest::with_lists) has an example.
+#[must_use = "these are the topics of the response"]
 pub fn response_topics<T>(
     version: i16,
     reads: &[PartitionRead],

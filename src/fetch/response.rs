@@ -47,6 +47,7 @@ impl Reported {
 /// ```
 #[doc(alias = "maybeUpdateResponseData")]
 #[inline]
+#[must_use = "it says whether to include the partition, and which offsets to store"]
 pub fn inclusion(reported: Reported, read: &PartitionRead) -> (bool, Reported) {
     let has_failed = read.error() != ErrorCode::None;
     let newly_reported = Reported {
@@ -101,6 +102,7 @@ pub enum Retention {
 /// assert_eq!(retention(reported, &read), None);
 /// ```
 #[inline]
+#[must_use = "it says whether the next fetch must read the partition"]
 pub fn retention(reported: Reported, read: &PartitionRead) -> Option<Retention> {
     if read.records_size() > 0 || read.is_revisited() {
         Some(Retention::Data)

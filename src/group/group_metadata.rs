@@ -187,6 +187,7 @@ impl GroupMetadata {
 
     /// Whether a heartbeat has to recompute the metadata hash. O(1). If the clock goes back, the
     /// deadline is reached later.
+    #[must_use = "the group must refresh if this is `true`"]
     pub fn has_expired(&self, now: Monotonic) -> bool {
         self.is_refresh_lost
             || self

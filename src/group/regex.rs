@@ -48,6 +48,7 @@ pub struct GroupRegexes {
 
 /// The interval at which regexes are refreshed even if there are no new topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use = "the setter returns a new value, and leaves the old one unchanged"]
 pub struct RegexRefresh {
     interval_ms: i64,
 }
@@ -87,6 +88,7 @@ impl RegexRefresh {
     ///
     /// The 10000 ms are measured from `last_resolution`. After a resolution has failed, or its
     /// write has failed, the caller has to enforce that delay itself.
+    #[must_use = "the regular expressions must be resolved again if this is `true`"]
     pub fn is_due(self, group: GroupRegexes, topics: NewTopics, now: Timestamp) -> bool {
         if group.subscribed == 0 || group.is_running {
             return false;

@@ -236,6 +236,7 @@ impl Subscriptions {
     /// Deviation: a rack change triggers a refresh. In Kafka a broker that re-registers with
     /// another rack, or is unregistered, changes no topic. Groups then keep the old hash until the
     /// topic changes for another reason, or the group moves to another coordinator.
+    #[must_use = "these groups must refresh, or new partitions get no consumer"]
     pub fn on_image_changes(
         &mut self,
         changes: &ImageChanges,
@@ -250,6 +251,7 @@ impl Subscriptions {
     /// `topics` are the names of all topics that were created, changed or deleted, `racks` all
     /// brokers whose rack changed or that were unregistered. Extra names cost time, but change no
     /// hash.
+    #[must_use = "these groups must refresh, or new partitions get no consumer"]
     pub fn on_metadata_update<'t>(
         &mut self,
         topics: impl IntoIterator<Item = &'t str>,
@@ -270,6 +272,7 @@ impl Subscriptions {
 
     /// Removes all hashes, and returns all groups. For an image that changed in unknown ways, as
     /// when it was loaded from a snapshot. O(topics and groups).
+    #[must_use = "these groups must refresh, or new partitions get no consumer"]
     pub fn refresh_all(
         &mut self,
         image: &(impl MetadataImage + ?Sized),

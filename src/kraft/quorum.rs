@@ -558,6 +558,7 @@ impl EpochState {
     ///
     /// Neither replica needs to be a voter: each may be in a voter set that the other does not
     /// know.
+    #[must_use = "a vote may be granted only if this is `true`"]
     pub fn can_grant_vote(
         &self,
         key: ReplicaKey,

@@ -45,6 +45,7 @@ pub struct ProducerEntry {
 /// How an applied batch changed its producer's transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a batch starts a transaction, ends it, or neither")]
+#[must_use = "a host with transactions must record where each starts and ends"]
 pub enum TransactionChange {
     /// No transaction started or ended, or an empty transaction ended.
     Unchanged,

@@ -57,6 +57,7 @@ impl ProducerStates {
     /// append is written but not committed. Nothing is returned unless
     /// [`ProducerConfig::with_forgotten_named`](super::ProducerConfig::with_forgotten_named) is
     /// set.
+    #[must_use = "the stored entry of this producer must be deleted"]
     pub fn next_forgotten(&mut self) -> Option<i64> {
         while let Some(producer_id) = self.removed_ids.pop() {
             if self.table.find(producer_id).is_none() {

@@ -148,6 +148,7 @@ impl ProducerIds {
     /// Whether the host must request a block. Returns `true` once per request; then report the
     /// outcome with [`granted`](Self::granted), [`refused`](Self::refused) or
     /// [`timed_out`](Self::timed_out).
+    #[must_use = "it is `true` only once, and a block must then be requested"]
     pub const fn poll_request(&mut self) -> bool {
         core::mem::replace(&mut self.must_request, false)
     }

@@ -88,6 +88,7 @@ impl ProducerStates {
     /// Kafka writes a snapshot when a segment is rolled (after
     /// [`set_map_end_offset`](Self::set_map_end_offset) with the new segment's base offset), when
     /// the log is closed, and after each rebuild.
+    #[must_use = "a snapshot should be written at this offset"]
     pub fn snapshot_due(&self) -> Option<i64> {
         let map_end_offset = self.map_end_offset();
         let is_due =
@@ -116,6 +117,7 @@ impl ProducerStates {
     }
 
     /// Drops the snapshots below this offset. Returns their offsets.
+    #[must_use = "the files of these snapshots must be deleted"]
     pub fn forget_snapshots_before(&mut self, offset: i64) -> Vec<i64> {
         self.snapshots.remove_all(|it| it < offset)
     }
@@ -130,6 +132,7 @@ impl ProducerStates {
     /// such snapshot stays if it is above all base offsets. Returns the dropped offsets. Call it at
     /// startup, after [`list_snapshots`](Self::list_snapshots).
     #[doc(alias = "removeStraySnapshots")]
+    #[must_use = "the files of these snapshots must be deleted"]
     pub fn forget_stray_snapshots(&mut self, segments: impl IntoIterator<Item = i64>) -> Vec<i64> {
         self.snapshots.remove_stray(segments)
     }
@@ -174,6 +177,7 @@ impl ProducerStates {
     /// Handles a full truncation: the log is empty and starts at `offset`. Clears everything except
     /// pending verifications. Returns the snapshots whose files are to be deleted.
     #[doc(alias = "truncateFullyAndStartAt")]
+    #[must_use = "the files of these snapshots must be deleted"]
     pub fn truncate_fully(&mut self, offset: i64) -> Vec<i64> {
         self.clear(offset);
         self.snapshots.set_last_taken(0);
@@ -201,6 +205,7 @@ impl ProducerStates {
     ///
     /// If the file is corrupt, drop the snapshot with [`forget_snapshot`](Self::forget_snapshot),
     /// delete the file, and call this again. An I/O error does not mean that the file is corrupt.
+    #[must_use = "without this snapshot, the state lacks its producers"]
     pub fn snapshot_to_load(&self, from: ReloadFrom) -> Option<i64> {
         let latest = self.snapshots.latest();
         let requested = match from {
@@ -355,6 +360,7 @@ pub enum RebuildStep {
 /// twice, unless a snapshot at or above that offset is loaded. [`ReloadFrom::LogStart`] loads none.
 /// After `DeleteRecords` the log can start inside its last segment, and may then have none.
 #[derive(Clone, Debug)]
+#[must_use = "the state is complete only when all steps are executed"]
 pub struct Rebuild {
     /// The base offsets of the segments, ascending.
     segments: Vec<i64>,
@@ -411,6 +417,7 @@ impl ProducerStates {
 impl Rebuild {
     /// The next step; `None` when the state is complete. Execute each step before you ask for the
     /// next one.
+    #[must_use = "the step is returned only once, and must be executed"]
     pub fn next_step(&mut self, states: &mut ProducerStates) -> Option<RebuildStep> {
         loop {
             match self.phase {

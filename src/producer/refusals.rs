@@ -336,6 +336,7 @@ impl ProducerStates {
     ///
     /// The error is [`Refused`](ProducerAppendError::Refused), or at the limit
     /// [`TooManyRefusals`](ProducerAppendError::TooManyRefusals): then close the connection.
+    #[must_use = "this error is the response, or says to close the connection"]
     pub fn refuse(
         &mut self,
         batch: &ProducerBatch,

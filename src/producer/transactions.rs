@@ -91,6 +91,7 @@ impl ProducerStates {
     /// The transaction is ongoing until [`confirm_completed`](Self::confirm_completed) is called.
     /// Call that method after writing the transaction index (KAFKA-7866). A host that has no index
     /// to write, for example during a replay, confirms at once.
+    #[must_use = "an aborted transaction must go into the transaction index"]
     pub fn next_completed(&self) -> Option<(CompletedTransaction, i64)> {
         self.transactions.next_unconfirmed()
     }

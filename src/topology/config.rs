@@ -177,6 +177,7 @@ pub enum TopologyConfigError {
 
 /// The config of the exponential backoff. The defaults are Kafka's constants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use = "a setter returns a new config, and leaves the old one unchanged"]
 pub struct BackoffConfig {
     initial_ms: u32,
     multiplier: u32,
@@ -207,14 +208,12 @@ impl Default for BackoffConfig {
 
 impl BackoffConfig {
     /// The initial backoff, in milliseconds; by default 30000.
-    #[must_use]
     pub const fn with_initial_ms(mut self, initial_ms: u32) -> Self {
         self.initial_ms = initial_ms;
         self
     }
 
     /// The maximum backoff, in milliseconds; by default 3600000.
-    #[must_use]
     pub const fn with_max_ms(mut self, max_ms: u32) -> Self {
         self.max_ms = max_ms;
         self

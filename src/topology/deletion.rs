@@ -39,6 +39,7 @@ pub enum Cleanup {
 /// How to proceed with a classic member's `JoinGroup` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a join is admitted, is rejected, or waits")]
+#[must_use = "it says whether the join may go on"]
 pub enum ClassicJoin {
     /// Continue at once. If the group is an empty streams group, it may be converted.
     Admitted,
@@ -136,6 +137,7 @@ impl TopologyManager {
     ///
     /// Deviation: Kafka checks this only when groups expire, and ignores plugin calls in progress.
     /// A description may then stay in the plugin forever.
+    #[must_use = "the group may be removed only if this is `true`"]
     pub fn may_remove(&self, group_id: &str, latest: Option<&StreamsGroup>) -> bool {
         !self.config.has_plugin()
             || (latest.is_none_or(|group| !group.belief.stored.blocks_expiry())

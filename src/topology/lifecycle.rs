@@ -21,6 +21,7 @@ const NO_DEADLINE: Monotonic = Monotonic::from_millis(i64::MAX);
 impl TopologyManager {
     /// Returns when to call [`handle_timeout`](Self::handle_timeout), or `None` if no timer is set.
     /// O(log n), where n is the number of plugin calls in progress.
+    #[must_use = "`handle_timeout` must be called at this time"]
     pub fn next_deadline(&self) -> Option<Monotonic> {
         let cleanup = match self.shard {
             // A deadline at the clock's maximum would stay expired forever.

@@ -406,6 +406,7 @@ fn ids_with_progress(
 impl TopologyManager {
     /// Returns the next effect. Execute all effects after each call, in order, before anything else
     /// changes a group of the shard.
+    #[must_use = "the effect is returned only once, and must be executed"]
     pub fn poll_effect(&mut self) -> Option<TopologyEffect> {
         self.host_calls.made(Call::PollEffect);
         let Some(effect) = self.effects.pop_front() else {

@@ -270,12 +270,14 @@ impl<D> InMemoryPlugin<D> {
 
     /// Stores a description. Returns `false`, and changes nothing, if the call is fenced by a
     /// higher token: report the call as failed then. O(1).
+    #[must_use = "a call that is fenced must be reported as failed"]
     pub fn set(&mut self, call: &SetCall, description: D) -> bool {
         self.put(call.group_id(), call.token(), Some((call.epoch(), description)))
     }
 
     /// Deletes the description of a group. Returns `false`, and changes nothing, if the call is
     /// fenced by a higher token: report the call as failed then. O(1).
+    #[must_use = "a call that is fenced must be reported as failed"]
     pub fn delete(&mut self, call: &DeleteCall) -> bool {
         self.put(call.group_id(), call.token(), None)
     }

@@ -39,6 +39,7 @@ impl Heartbeat<'_> {
     ///
     /// If the epochs in this `Heartbeat` are outdated, the result may be one redundant push.
     #[inline]
+    #[must_use = "the response may have to ask for the description of this epoch"]
     pub fn wanted(&self) -> Option<TopologyEpoch> {
         if self.version < Self::MIN_VERSION || self.member_epoch < 0 || !self.error.is_none() {
             return None;
@@ -102,6 +103,7 @@ pub struct Described {
 /// The next step for a group in a `StreamsGroupDescribe` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "the plugin is called or not")]
+#[must_use = "it is the status of the response, or says to call the plugin"]
 pub enum Describe {
     /// Respond with this status, without a description.
     Answer(DescriptionStatus),
@@ -166,6 +168,7 @@ impl TopologyManager {
     /// O(1). Nothing is looked up if the plugin has the current description. The first window of a
     /// group allocates.
     #[inline]
+    #[must_use = "the response must ask for the description if this is `true`"]
     pub fn heartbeat(
         &mut self,
         heartbeat: &Heartbeat<'_>,
@@ -204,6 +207,7 @@ impl TopologyManager {
     /// Deviation: if the plugin has lost a description that it should hold, the stored epoch is set
     /// to uncertain, and a heartbeat response requests the description again. Kafka responds with
     /// `NOT_STORED` forever.
+    #[must_use = "the response must have this status"]
     pub fn described(
         &mut self,
         group_id: &str,

@@ -94,6 +94,7 @@ impl StoredEpoch {
     }
 
     /// Whether the plugin may hold a description that must be deleted before the group is removed.
+    #[must_use = "the plugin must delete the description first if this is `true`"]
     pub const fn wants_delete(self) -> bool {
         !matches!(self, Self::None)
     }
@@ -109,6 +110,7 @@ impl StoredEpoch {
 
     /// Whether the group must not expire while a plugin is configured. If it expired, a description
     /// that the plugin may hold would be leaked.
+    #[must_use = "the group must not expire if this is `true`"]
     pub const fn blocks_expiry(self) -> bool {
         !matches!(self, Self::None)
     }
@@ -303,6 +305,7 @@ pub enum Caller {
 /// committed before the plugin is called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a host must handle every variant")]
+#[must_use = "it says whether a barrier must be committed before the plugin is called"]
 pub enum Mark {
     /// The plugin must not be called: the group no longer exists, has members again, or has no
     /// description to delete.
@@ -332,6 +335,7 @@ pub const fn mark(group: Option<&StreamsGroup>, caller: Caller) -> Mark {
 ///
 /// If a delete was finalized in the meantime, the order of the two plugin calls is unknown, so the
 /// stored epoch becomes uncertain.
+#[must_use = "these epochs must be written to the group's record"]
 pub fn after_set(belief: Belief, pushed: TopologyEpoch) -> Belief {
     let stored = match belief.stored {
         StoredEpoch::None => StoredEpoch::Uncertain,
@@ -343,6 +347,7 @@ pub fn after_set(belief: Belief, pushed: TopologyEpoch) -> Belief {
 
 /// The epochs that are written after the plugin has rejected the description of `pushed`
 /// permanently. The stored epoch stays uncertain, because the plugin may hold an older description.
+#[must_use = "these epochs must be written to the group's record"]
 pub fn after_refusal(belief: Belief, pushed: TopologyEpoch) -> Belief {
     Belief { failed: belief.failed.max(Some(pushed)), ..belief }
 }
@@ -352,6 +357,7 @@ pub fn after_refusal(belief: Belief, pushed: TopologyEpoch) -> Belief {
 ///
 /// If a push was recorded in the meantime, the order of the two plugin calls is unknown, so the
 /// stored epoch becomes uncertain.
+#[must_use = "these epochs must be written to the group's record"]
 pub const fn after_delete(belief: Belief) -> Option<Belief> {
     let stored = match belief.stored {
         StoredEpoch::None => return None,

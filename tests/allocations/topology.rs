@@ -75,7 +75,7 @@ fn heartbeats_allocate_only_the_first_backoff_window_of_a_group() {
     let mut send_heartbeat = |stored_epochs, ms| {
         allocations(|| {
             for id in &group_ids {
-                manager.heartbeat(
+                _ = manager.heartbeat(
                     &heartbeat(id, stored_epochs),
                     &identical_groups,
                     &mut ZeroRandom,
@@ -117,7 +117,7 @@ fn a_backoff_window_takes_no_more_than_100_bytes() {
             let mut manager = manager();
             for id in &group_ids {
                 let request = heartbeat(id, Belief::NEW);
-                manager.heartbeat(
+                _ = manager.heartbeat(
                     &request,
                     &IdenticalGroups(Belief::NEW),
                     &mut ZeroRandom,

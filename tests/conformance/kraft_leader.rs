@@ -68,7 +68,7 @@ fn control_log(init: &Fields<'_>) -> Result<ControlLog, String> {
     let debug_string = |error| format!("{error:?}");
     let Some(offset) = offset else {
         let mut log = ControlLog::new(voters);
-        log.next_read(None, 0, 0);
+        _ = log.next_read(None, 0, 0);
         log.on_control_batch(0, &[level]).map_err(debug_string)?;
         return Ok(log);
     };

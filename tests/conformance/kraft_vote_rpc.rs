@@ -93,7 +93,7 @@ fn start(scenario: &Fields<'_>, random: &mut RecordedRandom) -> Result<Host, Str
         control.load_snapshot(0, records).map_err(|error| error.to_string())?;
         log.add_snapshot(OffsetAndEpoch::BOOTSTRAP);
     }
-    control.next_read(log.latest_snapshot(), 0, 0);
+    _ = control.next_read(log.latest_snapshot(), 0, 0);
     let mut batches = Vec::new();
     for batch in scenario.list("log")? {
         let batch = Fields::of(batch)?;

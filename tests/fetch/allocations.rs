@@ -144,7 +144,7 @@ fn a_fetch_without_a_session_reuses_the_memory_of_the_last_one_up_to_16_kib() {
         let topics: Vec<_> = (0..topic_count).map(|index| topic(index, &partitions)).collect();
         let mut host = Host::new(CacheConfig::default());
         let count = allocations_after(1, |_| {
-            host.serve_idle(&request(0, FetchMetadata::FINAL_EPOCH, &topics));
+            _ = host.serve_idle(&request(0, FetchMetadata::FINAL_EPOCH, &topics));
             assert_eq!(host.reads.iter().filter(|it| it.is_included()).count(), 10 * topic_count);
         });
         assert_eq!(count == 0, is_reused, "{count} allocations for {topic_count} topics");
@@ -243,7 +243,7 @@ fn a_small_session_does_not_keep_the_memory_of_the_big_one_that_it_replaces() {
     let mut host = Host::with_tracking(ChangeTracking::Off);
     let growth_bytes = heap_growth(|| {
         let big_session_id = host.open_session(10_000);
-        host.serve_idle(&request(big_session_id, 0, &[topic(0, &topic_partitions)]));
+        _ = host.serve_idle(&request(big_session_id, 0, &[topic(0, &topic_partitions)]));
         host.reads = Vec::new();
     });
     assert_eq!((host.cache.stats().sessions, host.cache.stats().partitions), (1, 10));
@@ -264,7 +264,7 @@ fn marking_a_partition_as_changed_allocates_nothing() {
         host.cache.mark(TopicId::ZERO, "another", 0, Change::HighWatermark, |_| marked += 1);
         assert_eq!(marked, 100 * ids.len());
         for &id in &ids {
-            host.serve_idle(&request(id, epoch, &[]));
+            _ = host.serve_idle(&request(id, epoch, &[]));
         }
     });
     assert_eq!(count, 0);
@@ -318,13 +318,13 @@ fn an_idle_fetch_visits_nothing_however_big_its_session_is() {
     for partitions in [10, 1000, 100_000] {
         let mut host = Host::with_tracking(ChangeTracking::On);
         let id = host.open_session(partitions);
-        host.serve_idle(&request(id, 1, &[]));
+        _ = host.serve_idle(&request(id, 1, &[]));
         assert_eq!(
             host.reads.len(),
             partitions,
             "the first incremental fetch visits all partitions"
         );
-        host.serve_idle(&request(id, 2, &[]));
+        _ = host.serve_idle(&request(id, 2, &[]));
         assert_eq!(host.reads.len(), 0, "{partitions}");
     }
 }

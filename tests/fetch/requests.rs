@@ -73,7 +73,7 @@ fn response_topics_groups_the_included_partitions_in_order() {
         }
         // A read that is not marked as included is omitted.
         let excluded = reads[0];
-        cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW);
+        _ = cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW);
         reads.push(excluded);
         partitions_to_read.push((id(9), None, (id(9), 9)));
         let response = response_topics(version, &reads, partitions_to_read.clone());
@@ -96,7 +96,7 @@ fn a_new_response_topic_starts_where_the_id_or_below_version_13_the_name_changes
     let context = request.with_lists(list, [], |it| cache.begin(it, &(), NOW));
     let mut reads: Vec<_> =
         cache.visit(&context).map(|it| PartitionRead::new(it.slot, 1, 0)).collect();
-    cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW);
+    _ = cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW);
     // Each partition has one bit for its topic's id, and one for its name.
     for bits in 0..64_u8 {
         let partitions = [0, 2, 4].map(|shift| {

@@ -283,7 +283,7 @@ proptest! {
                         standalone.due_groups(time).map(|id| id.to_string()).collect();
                     due.sort();
                     for group_id in due {
-                        standalone.expire(&group_id, None, now, time);
+                        _ = standalone.expire(&group_id, None, now, time);
                     }
                     coordinator.inspect().sweep(env);
                 }

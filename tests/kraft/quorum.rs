@@ -74,7 +74,7 @@ impl Quorum {
     /// A leader at `kraft.version` 0 with static voters. Its epoch starts at offset 0.
     pub(crate) fn with_static_voters(ids: impl IntoIterator<Item = i32>) -> Self {
         let mut log = ControlLog::new(static_voters(ids));
-        log.next_read(None, 0, 0);
+        _ = log.next_read(None, 0, 0);
         Self::elected(voter(LEADER), log)
     }
 
@@ -315,7 +315,7 @@ pub(crate) fn control_log(voter_sets: &[(i64, VoterSet)]) -> ControlLog {
         log.load_snapshot(0, [kraft_version, ControlRecord::Voters(set.clone())]).unwrap();
         return log;
     }
-    log.next_read(None, 0, 0);
+    _ = log.next_read(None, 0, 0);
     log.on_control_batch(0, &[kraft_version]).unwrap();
     for (offset, set) in voter_sets {
         log.on_data(log.next_offset(), offset - 1).unwrap();

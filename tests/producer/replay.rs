@@ -79,7 +79,7 @@ fn a_batch_may_begin_below_the_map_end_offset_only_where_the_state_has_seen_noth
         assert!(states.replay(&data_batch(2, 0, 0, 4, 10), NOW).is_err());
         assert_eq!(states.replay(&data_batch(2, 0, 0, 5, 10), NOW), Ok(None));
         // After a truncation the log has other batches.
-        states.truncate_fully(5);
+        _ = states.truncate_fully(5);
         assert_eq!(states.replay(&data_batch(2, 0, 0, 9, 0), NOW), Ok(None));
     }
 }
@@ -133,7 +133,7 @@ fn a_replayed_producer_is_as_young_as_an_earlier_batch_whose_timestamp_has_passe
         let mut states = ProducerStates::new(ProducerConfig::recommended());
         states.replay(&with_timestamp(data_batch(-1, -1, -1, -1, 0), earlier), NOW).unwrap();
         if is_truncated {
-            states.truncate_fully(0);
+            _ = states.truncate_fully(0);
         }
         states.replay(&data_batch(1, 0, 0, 0, 1), NOW).unwrap();
         let expired = [kept_ms - 1, kept_ms].map(|it| states.expire(NOW.saturating_add(it)));

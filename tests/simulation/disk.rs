@@ -218,7 +218,7 @@ impl Disk {
                 .load_snapshot(read_from, snapshot.control.iter().cloned())
                 .expect("it is valid");
         }
-        control.next_read(latest.map(|(id, _)| *id), self.start_offset, self.end_offset());
+        _ = control.next_read(latest.map(|(id, _)| *id), self.start_offset, self.end_offset());
         let last_voters = self.log.iter().rposition(|batch| {
             let records = control_records(batch).unwrap_or_default();
             records.iter().any(|record| matches!(record, ControlRecord::Voters(_)))

@@ -229,13 +229,18 @@ fn a_stale_get_that_found_no_description_changes_nothing() {
     let mut manager = manager(Fencing::Tokens, None);
     let mut group = SingleGroup::new(3, Life::Live);
     let [old, current] = [2, 3].map(|it| TopologyEpoch::new(it).unwrap());
-    manager.described("g", old, GetEnding::Missing, &group);
+    _ = manager.described("g", old, GetEnding::Missing, &group);
     for stored in [-2, -1] {
-        manager.described("g", current, GetEnding::Missing, &SingleGroup::new(stored, Life::Live));
+        _ = manager.described(
+            "g",
+            current,
+            GetEnding::Missing,
+            &SingleGroup::new(stored, Life::Live),
+        );
     }
     assert!(!manager.has_effects());
     let push = manager.push(&PUSH_REQUEST, &group, &mut ZeroRandom, at_ms(0));
-    manager.described("g", current, GetEnding::Missing, &group);
+    _ = manager.described("g", current, GetEnding::Missing, &group);
     assert_eq!(drain(&mut manager, &mut group, at_ms(0)).push_responses, [(push, Ok(()))]);
     assert_eq!((manager.operation_count(), manager.is_busy("g")), (0, false));
     assert_eq!(group.0.unwrap().belief.stored, StoredEpoch::Held(current));

@@ -16,7 +16,7 @@ fn state() -> (TopologyManager, TopologyState) {
     let (mut manager, now) = (manager(Fencing::Tokens, None), at_ms(0));
     let [live, empty] =
         [Life::Live, Life::Empty].map(|life| UniformGroups(SingleGroup::new(-2, life).0.unwrap()));
-    manager.heartbeat(&Heartbeat { group_id: "a", ..heartbeat() }, &live, &mut ZeroRandom, now);
+    _ = manager.heartbeat(&Heartbeat { group_id: "a", ..heartbeat() }, &live, &mut ZeroRandom, now);
     manager.push(&PushRequest { group_id: "a", ..PUSH_REQUEST }, &live, &mut ZeroRandom, now);
     for group_id in ["b", "c"] {
         manager.observe(group_id, Some(&empty.0));

@@ -150,7 +150,7 @@ fn a_call_that_times_out_before_it_is_polled_is_not_made() {
     let mut manager = manager(Fencing::Tokens, Some(10));
     let group = SingleGroup::new(-2, Life::Live);
     let push = manager.push(&PUSH_REQUEST, &group, &mut ZeroRandom, at_ms(0));
-    manager.poll_effect();
+    _ = manager.poll_effect();
     manager.written(push, Ok(()), &group, &mut ZeroRandom, at_ms(0));
     manager.handle_timeout(&group, &mut ZeroRandom, at_ms(10));
     assert!(matches!(manager.poll_effect(), Some(TopologyEffect::AnswerPush { .. })));

@@ -268,7 +268,7 @@ impl<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> Coordinator
             && let StoredEpoch::Held(epoch) = group.belief.stored
         {
             let groups = GroupSet::<HAS_OTHER_GROUP>(view);
-            self.inner.described(GROUP, epoch, GetEnding::Missing, &groups);
+            _ = self.inner.described(GROUP, epoch, GetEnding::Missing, &groups);
         }
     }
 

@@ -105,6 +105,7 @@ pub enum ResponseVerdict {
 
 impl ResponseVerdict {
     /// Whether the partitions of the response may be processed.
+    #[must_use = "the partitions of the response may be processed only if this is `true`"]
     pub const fn is_processable(self) -> bool {
         matches!(self, Self::Opened | Self::Sessionless | Self::Continued | Self::Closed)
     }

@@ -313,6 +313,7 @@ pub(super) fn may_still_own(report: Option<OwnedReport<'_>>, owned: &[OwnedParti
 /// let epochs = [4, 5, 6, 7, 8].map(|epoch| may_commit(&member, epoch, partition));
 /// assert_eq!(epochs, [false, true, true, true, false]);
 /// ```
+#[must_use = "the offset may be stored only if this is `true`"]
 pub fn may_commit(member: &CurrentAssignment, epoch: i32, partition: TopicIdPartition) -> bool {
     let is_owned = || assignment_epoch(member, partition).is_some_and(|since| since <= epoch);
     epoch == member.epoch || epoch < member.epoch && is_owned()

@@ -61,6 +61,7 @@ impl GroupCoordinator {
     /// Returns the next output for the host to execute. Call it after every other call, until it
     /// returns `None`. O(1).
     #[inline]
+    #[must_use = "the output is returned only once, and must be executed"]
     pub fn poll(&mut self) -> Option<GroupOutput> {
         self.host_calls.check.made(Call::Poll);
         let output = self.runtime.poll(GroupOutput::Append);
@@ -114,6 +115,7 @@ impl GroupCoordinator {
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next. The deadline may be
     /// earlier than needed. O(1).
+    #[must_use = "`handle_timeout` must be called at this time"]
     pub fn next_deadline(&self) -> Option<Monotonic> {
         self.runtime.next_deadline().into_iter().chain(self.next_expiration.map(Deadline::at)).min()
     }

@@ -245,6 +245,7 @@ impl GroupCoordinator {
         note = "use `poll`, which also returns the responses of streams groups"
     )]
     #[expect(deprecated, reason = "it converts to a deprecated type")]
+    #[must_use = "the effect is returned only once, and must be executed"]
     pub fn poll_effect(&mut self) -> Option<GroupEffect> {
         loop {
             return Some(match self.poll()? {

@@ -319,6 +319,7 @@ impl GroupCoordinator {
     /// [plugin](crate::group::streams::StreamsConfig::with_description_plugin) calls this after
     /// every other call, until it returns `None`. `Changed` events come before `Written` events.
     /// O(log n).
+    #[must_use = "the event is returned only once, and the topology manager needs it"]
     pub fn poll_description_event(&mut self) -> Option<DescriptionEvent> {
         let StreamsState { changed_ids, written_events, .. } = &mut self.per_type.streams;
         let event = changed_ids.pop_first().map(|group_id| DescriptionEvent::Changed { group_id });

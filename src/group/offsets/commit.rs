@@ -234,6 +234,7 @@ const TXN_MEMBER_EPOCH_VERSION: i16 = 6;
 /// owned at the request's member epoch.
 #[derive(Clone, Copy, Debug)]
 #[doc(alias = "CommitPartitionValidator")]
+#[must_use = "each partition of the commit must be checked with it"]
 pub struct Permit<'a> {
     /// For a request with an old member epoch: the member, that epoch, and the error for a
     /// partition that the member did not own at that epoch.

@@ -342,6 +342,7 @@ impl Offsets {
     /// If the host manages this group, `group` holds the group's view and the encoded keys of its
     /// records in this partition. The tombstones for these keys are written after the offsets'
     /// tombstones. If the append fails, the group [must be restored](OffsetsEffect::RestoreGroup).
+    #[must_use = "the host must drop its group if this is `true`"]
     pub fn delete_group(
         &mut self,
         request: RequestId,
@@ -389,6 +390,7 @@ impl Offsets {
     /// `group` has the view and the record keys of the host's group, as for
     /// [`delete_group`](Self::delete_group).
     #[doc(alias = "cleanupExpiredOffsets")]
+    #[must_use = "the host must drop its group if this is `true`"]
     pub fn expire(
         &mut self,
         group_id: &str,
@@ -432,6 +434,7 @@ impl Offsets {
     }
 
     /// Returns the next effect. Execute effects in order. O(1).
+    #[must_use = "the effect is returned only once, and must be executed"]
     pub fn poll_effect(&mut self) -> Option<OffsetsEffect> {
         let effect = self.runtime.poll(OffsetsEffect::Append);
         debug_assert!(effect.is_some() || self.runtime.journal.store.is_consistent());
@@ -464,6 +467,7 @@ impl Offsets {
     }
 
     /// When [`handle_timeout`](Self::handle_timeout) is due. O(1).
+    #[must_use = "`handle_timeout` must be called at this time"]
     pub fn next_deadline(&self) -> Option<Monotonic> {
         self.runtime.next_deadline()
     }

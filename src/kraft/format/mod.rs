@@ -85,6 +85,7 @@ pub enum Formatted {
 /// The directories and the bootstrap checkpoint that the host has to write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[must_use = "nothing is formatted until the plan is executed"]
 pub struct FormatPlan {
     /// The initial level of `kraft.version`.
     pub kraft_version: KRaftVersion,

@@ -453,6 +453,7 @@ impl Leader {
     }
 
     /// When check-quorum or `BeginQuorumEpoch` is due next; `None` if the leader is the only voter.
+    #[must_use = "the quorum must be checked at this time"]
     pub fn next_deadline(&self) -> Option<Monotonic> {
         let begin_quorum = self.begin_quorum.timer.deadline();
         match self.replicas.voters.as_slice() {
@@ -527,6 +528,7 @@ impl Leader {
     }
 
     /// Replaces the volatile voters if they equal `expected`. Returns whether they were replaced.
+    #[must_use = "nothing has changed if this is `false`"]
     pub fn replace_volatile_voters(&mut self, expected: &VoterSet, voters: VoterSet) -> bool {
         let is_current = self.volatile_voters() == Some(expected);
         if is_current {
@@ -557,6 +559,7 @@ impl Leader {
     }
 
     /// Whether a resignation has been requested.
+    #[must_use = "the leader must resign if this is `true`"]
     pub const fn is_resignation_requested(&self) -> bool {
         self.is_resign_requested
     }

@@ -78,6 +78,7 @@ impl<'a> From<&'a ControlLog> for LogVoters<'a> {
 /// The snapshot or log range that the host must read next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
+#[must_use = "the voters are current only when this is read"]
 pub enum NextRead {
     /// Read the snapshot with this id, and pass its control records to
     /// [`ControlLog::load_snapshot`].

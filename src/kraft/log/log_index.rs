@@ -231,6 +231,7 @@ impl LogIndex {
 
     /// Replaces the log by an empty one that starts at the latest snapshot's end offset, if that
     /// snapshot is ahead of the whole log. Returns whether the log was replaced.
+    #[must_use = "the stored log must be emptied if this is `true`"]
     pub fn truncate_to_latest_snapshot(&mut self) -> bool {
         let latest_epoch = self.epochs.latest().map_or(0, |latest| latest.epoch);
         let end = OffsetAndEpoch::new(self.end_offset, latest_epoch);
@@ -245,6 +246,7 @@ impl LogIndex {
     /// Drops the records and the older snapshots before `snapshot`, if the snapshot exists and is
     /// in the committed part of the log. Returns whether they were dropped.
     #[doc(alias = "deleteBeforeSnapshot")]
+    #[must_use = "records may be deleted only if this is `true`"]
     pub fn delete_before(&mut self, snapshot: OffsetAndEpoch) -> bool {
         let offset = snapshot.offset;
         let allowed = self.snapshots.contains(&snapshot)

@@ -96,12 +96,14 @@ impl Replica {
 
 impl Reply {
     /// The records that the host has to read from its log for this response, if any.
+    #[must_use = "the response must have these records"]
     pub fn records_to_read(&self) -> Option<ReadRecords> {
         let Self::Fetch(response) = self else { return None };
         response.partition.as_ref()?.body.records
     }
 
     /// The part of a snapshot that the host has to read for this response, if any.
+    #[must_use = "the response must have this part of the snapshot"]
     pub fn snapshot_to_read(&self) -> Option<ReadSnapshot> {
         let Self::FetchSnapshot(response) = self else { return None };
         response.partition.as_ref()?.body.bytes

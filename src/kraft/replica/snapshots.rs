@@ -212,6 +212,7 @@ impl Replica {
     ///
     /// `Deviation:` Kafka also accepts a later epoch of the log. After a restart, such an id makes a
     /// short log look up to date, and its replica can be elected without committed records.
+    #[must_use = "the snapshot may be stored only if this is `true`"]
     pub fn may_make_snapshot(&self, snapshot: OffsetAndEpoch) -> bool {
         let OffsetAndEpoch { offset, epoch } = snapshot;
         (self.log.start_offset()..=self.log.high_watermark()).contains(&offset)
@@ -245,6 +246,7 @@ impl Replica {
     ///
     /// Call it when all effects are executed, since an effect may still need those records.
     #[doc(alias = "deleteBeforeSnapshot")]
+    #[must_use = "records and snapshots may be deleted only if this is `true`"]
     pub fn delete_before(&mut self, snapshot: OffsetAndEpoch) -> bool {
         let before = self.progress();
         let is_allowed = self.log.delete_before(snapshot);

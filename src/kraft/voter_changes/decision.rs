@@ -290,6 +290,7 @@ pub fn check_update<'a>(
 /// An updated voter set, and where to store it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
+#[must_use = "the update takes effect only when this set is stored"]
 pub enum UpdatedVoters {
     /// Append the voter set to the log.
     Write(VoterSet),
@@ -360,6 +361,7 @@ pub enum UpgradeMode {
 /// The action that an upgrade of `kraft.version` requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
+#[must_use = "the upgrade takes effect only when this action is executed"]
 pub enum UpgradeDecision {
     /// No action: the `kraft.version` is in effect, or was requested already.
     Nothing,

@@ -322,6 +322,7 @@ impl VoterChanges {
     }
 
     /// The next effect to execute.
+    #[must_use = "the effect is returned only once, and must be executed"]
     pub fn poll_effect(&mut self) -> Option<ChangeEffect> {
         heap::trim(&mut self.effect_queue.effects);
         self.effect_queue.effects.pop_front()
@@ -486,6 +487,7 @@ impl VoterChanges {
     }
 
     /// When to call [`handle_timeout`](Self::handle_timeout).
+    #[must_use = "`handle_timeout` must be called at this time"]
     pub fn next_deadline(&self) -> Option<Monotonic> {
         self.change_handler.deadline()
     }

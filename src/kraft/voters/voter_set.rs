@@ -61,6 +61,7 @@ impl VoterNode {
 /// # Ok::<(), kafka_coordination::kraft::voters::VoterChangeError>(())
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[must_use = "a change returns a new set, and leaves the old one unchanged"]
 pub struct VoterSet {
     /// Sorted by id, without duplicate ids.
     voters: Arc<[VoterNode]>,
@@ -224,6 +225,7 @@ impl VoterSet {
     ///
     /// `Deviation:` Kafka uses this check only for a log message. It reports an overlap when a
     /// voter is replaced in one step, and no overlap when two voters are added to a set of two.
+    #[must_use = "a change without an overlapping majority can lose committed records"]
     pub fn has_overlapping_majority(&self, other: &Self) -> bool {
         let common =
             self.iter().filter(|v| other.get(v.key.id).is_some_and(|o| o.key == v.key)).count();

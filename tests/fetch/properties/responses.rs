@@ -109,7 +109,7 @@ fn read_again(
         reads.push(read_result.to_read(slot.unwrap()));
         expected.push(is_included);
     }
-    cache.finish(context, &mut reads, &mut driver.random, step.now);
+    _ = cache.finish(context, &mut reads, &mut driver.random, step.now);
     let included: Vec<bool> = reads.iter().map(PartitionRead::is_included).collect();
     prop_assert_eq!(included, expected);
     Ok(())

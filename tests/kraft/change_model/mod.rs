@@ -94,7 +94,7 @@ impl Run {
             4 => control_log(&[(-1, voters(ids))]),
             _ => control_log(&[(2, voters(ids))]),
         };
-        log.next_read(None, 0, 0);
+        _ = log.next_read(None, 0, 0);
         let now = Monotonic::from_millis(choices.pick(&[0, -1_000_000, i64::MAX / 2]));
         let epoch = Epoch::start(EPOCH, &log, &mut choices, now);
         Self { choices, log, epoch, probes: Vec::new(), appends: Vec::new(), next_request: 0 }

@@ -142,7 +142,7 @@ impl Model {
             self.check_may_resize(log)?;
             let (key, endpoints) = (add.voter, add.endpoints.clone());
             let supported_versions = SupportedVersions::ALL;
-            log.voters.add_voter(VoterNode { key, endpoints, supported_versions })?;
+            _ = log.voters.add_voter(VoterNode { key, endpoints, supported_versions })?;
             Ok(endpoint)
         };
         match check() {

@@ -260,7 +260,7 @@ impl Broker {
     /// Reports that `StreamsGroupDescribe` found no topology description for this epoch, even if
     /// the plugin has one.
     pub(crate) fn report_missing_description(&mut self, group_id: &str, epoch: TopologyEpoch) {
-        self.manager.described(group_id, epoch, GetEnding::Missing, &self.log.groups());
+        _ = self.manager.described(group_id, epoch, GetEnding::Missing, &self.log.groups());
         self.run();
     }
 

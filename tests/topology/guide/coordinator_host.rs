@@ -123,7 +123,7 @@ impl Shard {
     /// empty streams group until the plugin has deleted its description.
     fn on_join_response(&mut self, group_id: &str, response: &JoinAnswer, env: &GroupEnv<'_>) {
         if response.result == Err(ClassicGroupError::Rebalancing) {
-            self.manager.classic_join(group_id, &&self.groups, env.now);
+            _ = self.manager.classic_join(group_id, &&self.groups, env.now);
         }
     }
 }
