@@ -41,7 +41,8 @@ def build(example, features="wire"):
     if directory := os.environ.get("BUILT_EXAMPLES"):
         return Path(directory, example)
     # As a package, it does without the dependencies of the other examples.
-    option, name = ("--package", f"kafka-coordination-{example}") if example == "diskless" else ("--example", example)
+    is_package = example in ("check", "diskless")
+    option, name = ("--package", f"kafka-coordination-{example}") if is_package else ("--example", example)
     command = ["cargo", "build", "--locked", "--release", option, name, "--features", features, "--message-format=json"]
     if example == "test_broker":
         command += ["--package", "kafka-coordination-test-broker"]

@@ -5,11 +5,13 @@ import multiprocessing
 import os
 import shutil
 import sys
+import textwrap
 from collections.abc import Callable, Collection
 from contextlib import redirect_stdout
 from functools import partial
 from pathlib import Path
 
+import check
 import command_line
 import compatibility
 import diskless
@@ -81,10 +83,14 @@ def main():
             return KafkaNode(WORK / "kafka", log, *flags)
         return Broker(program, log, *flags)
 
+    offered: set[str] = set()
+
     def run_scenario(name, steps, *parameters, flags=(), start=example, by_default=True):
         """Runs the steps against a new broker. An exception counts as one failure of the scenario."""
+        offered.add(name)
         # The turn is dealt first, so that `--only` moves no scenario to another one.
-        is_due = (name.startswith(IN_EACH_TURN) or turns.takes_next()) if by_default else bool(options.only)
+        is_dealt = not name.startswith((*IN_EACH_TURN, check.PREFIX))
+        is_due = (not is_dealt or turns.takes_next()) if by_default else bool(options.only)
         if not is_due or not name.startswith(tuple(options.only.split(","))):
             return
         report.begin(name)
@@ -106,6 +112,8 @@ def main():
         in_memory(run_scenario, commands, options.record, program)
         situations = [it for it in table.SITUATIONS if it not in table.ON_S3]
         table.run_situations(run_scenario, situations, commands, options, program)
+        if is_example:
+            check.run_scenarios(run_scenario, program, options.turn, has_kafka=JAVA in commands)
 
     def files() -> None:
         with_files(run_scenario, kinds, options, program)
@@ -117,8 +125,28 @@ def main():
     else:
         memory()
         files()
+    if options.against:
+        print_left_out(offered, commands, options)
     report.close(options.outcomes)
     return 1 if report.failed else 0
+
+
+def print_left_out(offered: Collection[str], commands: dict[Kind, list[str]], options: argparse.Namespace) -> None:
+    """Names the scenarios that these clients have with the example broker, and not with `--against`."""
+    left_out = []
+
+    def note(name: str, *_: object, by_default: bool = True, **__: object) -> None:
+        if by_default and name not in offered:
+            left_out.append(name)
+
+    # No scenario starts, so the program need not exist.
+    program, with_example = Path("broker"), argparse.Namespace(**vars(options) | {"against": None})
+    in_memory(note, commands, options.record, program)
+    with_files(note, [kind for kind in commands if kind in KINDS], with_example, program)
+    table.run_situations(note, table.SITUATIONS, commands, with_example, program)
+    print("\nleft out, since they start, restart or configure a broker of their own:")
+    print(textwrap.fill(", ".join(left_out), 120, break_on_hyphens=False))
+    print(f"For retries, restarts and failed writes: cargo run -p kafka-coordination-check -- {options.against}")
 
 
 def side_by_side(report, first, second):

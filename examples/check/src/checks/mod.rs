@@ -76,7 +76,8 @@ impl Check {
 
     pub(crate) fn stage(&self) -> Stage {
         use ApiKey::{DeleteGroups, DeleteRecords, DeleteTopics};
-        let deletes = |it: &Need| matches!(it, Need::Api(DeleteGroups | DeleteRecords | DeleteTopics, _));
+        let deletes =
+            |it: &Need| matches!(it, Need::Api(DeleteGroups | DeleteRecords | DeleteTopics, _));
         let module = all().position(|check| check.module() == self.module());
         if self.needs.iter().any(deletes) {
             Stage::Deletion(self.name)

@@ -6,8 +6,9 @@ use crate::client::{ClassicMember, Committer, ConsumerMember, Group, Subscriptio
 use crate::context::{Command, Context};
 use crate::error::{Blame, Error, Result, name_of, require};
 use kafka_protocol::ResponseError::{
-    self, CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator, RequestTimedOut,
-    UnknownTopicOrPartition, FencedMemberEpoch, IllegalGeneration, RebalanceInProgress, StaleMemberEpoch, UnknownMemberId,
+    self, CoordinatorLoadInProgress, CoordinatorNotAvailable, FencedMemberEpoch, IllegalGeneration,
+    NotCoordinator, RebalanceInProgress, RequestTimedOut, StaleMemberEpoch, UnknownMemberId,
+    UnknownTopicOrPartition,
 };
 use kafka_protocol::messages::ApiKey::{self, DeleteGroups, DeleteTopics, OffsetCommit};
 
@@ -194,13 +195,19 @@ fn require_fencing(
     former: &Committer,
 ) -> Result {
     // After each of these, a client joins again, or waits for its next heartbeat.
-    let fencing =
-        [IllegalGeneration, UnknownMemberId, RebalanceInProgress, StaleMemberEpoch, FencedMemberEpoch];
+    let fencing = [
+        IllegalGeneration,
+        UnknownMemberId,
+        RebalanceInProgress,
+        StaleMemberEpoch,
+        FencedMemberEpoch,
+    ];
     group.commit(current, topic, 1)?;
     let unknown = Committer { member_id: "unknown".into(), ..current.clone() };
     for (committer, what) in [(former, "stale"), (&unknown, "unknown")] {
         let error = group.try_commit(committer, topic, 2)?;
-        let came = format!("{} for the {what} member", error.map_or_else(|| "success".into(), name_of));
+        let came =
+            format!("{} for the {what} member", error.map_or_else(|| "success".into(), name_of));
         require(error.is_some_and(|it| fencing.contains(&it)), came)?;
     }
     require_offset(group.offset(topic)?, 1)

@@ -126,11 +126,12 @@ pub(super) const CHECKS: &[Check] = &[
             log.delete_records()?;
             context.run(Command::Restart)?;
             log.find_again()?;
-            let stored = context.retry(|| match log.connect()?.produce(&log.partition, &second)? {
-                // Kafka up to 2.4 responds so, and clients then start a new epoch.
-                Produced::Refused(UnknownProducerId) => Ok(None),
-                produced => produced.offset().blamed().map(|_| Some(&second)),
-            })?;
+            let stored =
+                context.retry(|| match log.connect()?.produce(&log.partition, &second)? {
+                    // Kafka up to 2.4 responds so, and clients then start a new epoch.
+                    Produced::Refused(UnknownProducerId) => Ok(None),
+                    produced => produced.offset().blamed().map(|_| Some(&second)),
+                })?;
             log.read()?.require(stored)
         },
     },

@@ -7,6 +7,8 @@ use crate::error::{Blame, Result, require};
 use kafka_protocol::ResponseError::{
     self, InvalidProducerEpoch, OutOfOrderSequenceNumber, ProducerFenced, UnknownProducerId,
 };
+use std::thread;
+use std::time::Duration;
 
 /// After either, a client starts a new epoch, or reports that the batch has failed.
 const OUT_OF_ORDER: [ResponseError; 2] = [OutOfOrderSequenceNumber, UnknownProducerId];
@@ -89,6 +91,8 @@ pub(super) const CHECKS: &[Check] = &[
             let batches: [Batch; 5] = Producer::new(context, 'a')?.batches();
             for batch in &batches {
                 _ = log.connect()?.send_batch(&log.partition, batch)?;
+                // This lets the original arrive first. If it does not, the check passes.
+                thread::sleep(Duration::from_millis(100));
                 log.store(batch).blamed()?;
             }
             log.read()?.require(&batches)
@@ -106,7 +110,8 @@ pub(super) const CHECKS: &[Check] = &[
             let batches: [Batch; 5] = Producer::new(context, 'a')?.batches();
             let mut connection = log.connect()?;
             let sent = batches.iter().map(|batch| connection.send_batch(&log.partition, batch));
-            for (in_flight, acknowledged) in sent.collect::<Result<Vec<_>>>()?.into_iter().zip(0..) {
+            for (in_flight, acknowledged) in sent.collect::<Result<Vec<_>>>()?.into_iter().zip(0..)
+            {
                 let produced = connection.produced(in_flight)?;
                 if produced.is_retriable() {
                     // The later batches may be refused too, so a client sends all of them again.
@@ -171,7 +176,8 @@ pub(super) const CHECKS: &[Check] = &[
             let offsets = log.store_all(&batches).blamed()?;
             let stored = log.read()?;
             stored.require(&batches)?;
-            for (batch, offset) in batches.iter().zip(offsets).filter(|(it, _)| it.is_idempotent()) {
+            for (batch, offset) in batches.iter().zip(offsets).filter(|(it, _)| it.is_idempotent())
+            {
                 let actual = stored.offset_of(batch).unwrap_or(-1);
                 let came = format!("the offset {offset} for a batch at offset {actual}");
                 require(offset == actual || offset == -1, came)?;

@@ -63,10 +63,12 @@ pub(super) const CHECKS: &[Check] = &[
         run: |context| {
             let [kept, mut dropped] = Log::pair(context)?;
             context.retry(|| {
-                let both = Fetch::of([(&kept.partition, kept.end), (&dropped.partition, dropped.end)]);
+                let both =
+                    Fetch::of([(&kept.partition, kept.end), (&dropped.partition, dropped.end)]);
                 let (mut session, _) = Session::open(&kept, &both)?;
                 dropped.append()?;
-                let forget = Fetch { forgotten: Some(dropped.partition.clone()), ..Fetch::default() };
+                let forget =
+                    Fetch { forgotten: Some(dropped.partition.clone()), ..Fetch::default() };
                 for fetch in [forget, Fetch::default()] {
                     let fetched = session.fetch(&fetch)?;
                     require(fetched.part(&dropped.partition).is_none(), "a response with it")?;
@@ -85,7 +87,8 @@ pub(super) const CHECKS: &[Check] = &[
         run: |context| {
             let [mut first, mut second] = Log::pair(context)?;
             context.retry(|| {
-                let both = Fetch::of([(&first.partition, first.end), (&second.partition, second.end)]);
+                let both =
+                    Fetch::of([(&first.partition, first.end), (&second.partition, second.end)]);
                 let (mut session, _) = Session::open(&first, &both)?;
                 // The first incremental fetch may read all partitions, whatever has changed.
                 session.fetch(&Fetch::default())?;

@@ -181,7 +181,9 @@ impl State {
         Ok(JoinGroupRequest::default()
             .with_group_id(self.group.clone())
             .with_member_id(self.committer.member_id.clone())
-            .with_session_timeout_ms(self.session_timeout.as_millis().try_into().unwrap_or(i32::MAX))
+            .with_session_timeout_ms(
+                self.session_timeout.as_millis().try_into().unwrap_or(i32::MAX),
+            )
             .with_rebalance_timeout_ms(REBALANCE_TIMEOUT_MS)
             .with_protocol_type(PROTOCOL_TYPE.into())
             .with_protocols(vec![protocol]))
@@ -241,6 +243,7 @@ fn versioned(message: &impl Encodable) -> Result<Bytes> {
     let mut bytes = BytesMut::new();
     bytes.put_i16(VERSION);
     let encoded = message.encode(&mut bytes, VERSION);
-    encoded.map_err(|error| Error::Unrelated(format!("a member that cannot be encoded: {error}")))?;
+    encoded
+        .map_err(|error| Error::Unrelated(format!("a member that cannot be encoded: {error}")))?;
     Ok(bytes.freeze())
 }

@@ -154,7 +154,8 @@ impl<'a> Connection<'a> {
         let mut frame = vec![0; length];
         self.read(&mut frame, R::KEY, deadline)?;
         let mut frame = Bytes::from(frame);
-        let header = ResponseHeader::decode(&mut frame, R::Response::header_version(pending.version));
+        let header =
+            ResponseHeader::decode(&mut frame, R::Response::header_version(pending.version));
         let id = header.map_err(|error| undecodable(pending, error))?.correlation_id;
         if id != pending.correlation_id {
             let problem = format!("its correlation id is {id}, not {}", pending.correlation_id);
@@ -186,7 +187,8 @@ fn connect(address: &str, deadline: Instant) -> io::Result<TcpStream> {
     let mut result = Err(io::Error::other("the name has no address"));
     for (tried, address) in addresses.iter().enumerate() {
         let left = u32::try_from(addresses.len() - tried).unwrap_or(u32::MAX);
-        result = result.or_else(|_| TcpStream::connect_timeout(address, time_until(deadline) / left));
+        result =
+            result.or_else(|_| TcpStream::connect_timeout(address, time_until(deadline) / left));
     }
     let stream = result?;
     stream.set_nodelay(true)?;
@@ -200,7 +202,8 @@ fn look_up(address: &str, deadline: Instant) -> io::Result<Vec<SocketAddr>> {
     // The system's resolver takes no timeout.
     let (sender, found) = mpsc::channel();
     let address = address.to_owned();
-    thread::Builder::new().spawn(move || sender.send(address.to_socket_addrs().map(Vec::from_iter)))?;
+    thread::Builder::new()
+        .spawn(move || sender.send(address.to_socket_addrs().map(Vec::from_iter)))?;
     found.recv_timeout(time_until(deadline)).map_err(|_| ErrorKind::TimedOut)?
 }
 

@@ -73,7 +73,9 @@ impl<'a> ConsumerMember<'a> {
             }
             if let Some(assignment) = response.assignment {
                 let topics = assignment.topic_partitions.into_iter().map(|it| {
-                    TopicPartitions::default().with_topic_id(it.topic_id).with_partitions(it.partitions)
+                    TopicPartitions::default()
+                        .with_topic_id(it.topic_id)
+                        .with_partitions(it.partitions)
                 });
                 request.topic_partitions = Some(topics.collect());
             }
@@ -83,7 +85,8 @@ impl<'a> ConsumerMember<'a> {
 
     pub(crate) fn owns(&self, partition: &Partition) -> bool {
         let mut topics = self.request.topic_partitions.iter().flatten();
-        topics.any(|it| it.topic_id == partition.topic.id && it.partitions.contains(&partition.index))
+        topics
+            .any(|it| it.topic_id == partition.topic.id && it.partitions.contains(&partition.index))
     }
 
     /// Sends heartbeats until the member has this partition.
@@ -109,7 +112,10 @@ impl Drop for ConsumerMember<'_> {
     }
 }
 
-fn version_for(request: &ConsumerGroupHeartbeatRequest, connection: &Connection<'_>) -> Result<i16> {
+fn version_for(
+    request: &ConsumerGroupHeartbeatRequest,
+    connection: &Connection<'_>,
+) -> Result<i16> {
     let oldest = request.subscribed_topic_regex.is_some().into();
     connection.version::<ConsumerGroupHeartbeatRequest>(oldest..=i16::MAX)
 }

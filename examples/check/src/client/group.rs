@@ -124,7 +124,8 @@ impl<'a> Group<'a> {
                 code => success("OffsetFetch", code.unwrap_or(0))?,
             }
             let old = response.topics.iter().flat_map(|it| &it.partitions);
-            let new = response.groups.iter().flat_map(|it| &it.topics).flat_map(|it| &it.partitions);
+            let new =
+                response.groups.iter().flat_map(|it| &it.topics).flat_map(|it| &it.partitions);
             let old = old.map(|it| (it.error_code, it.committed_offset));
             let new = new.map(|it| (it.error_code, it.committed_offset));
             // Java's consumer takes a partition that is left out for one without an offset.

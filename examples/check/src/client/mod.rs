@@ -37,7 +37,10 @@ pub(crate) enum Target {
     Controller,
     Leader(Partition),
     /// The coordinator of this group, according to the broker at this address.
-    Coordinator { group: String, asking: String },
+    Coordinator {
+        group: String,
+        asking: String,
+    },
 }
 
 /// A connection that follows its target.
@@ -145,7 +148,8 @@ fn coordinator(connection: &mut Connection<'_>, group: &str) -> Result<String> {
         success("FindCoordinator", found.error_code)?;
         Ok(address(&found.host, found.port))
     } else {
-        let response = connection.call(version, &request.with_coordinator_keys(vec![text(group)]))?;
+        let response =
+            connection.call(version, &request.with_coordinator_keys(vec![text(group)]))?;
         let found = entry("FindCoordinator", response.coordinators)?;
         success("FindCoordinator", found.error_code)?;
         Ok(address(&found.host, found.port))

@@ -122,8 +122,9 @@ impl Batch {
         });
         let options = RecordEncodeOptions { version: 2, compression: Compression::None };
         let mut bytes = BytesMut::new();
-        RecordBatchEncoder::encode(&mut bytes, &records.collect::<Vec<_>>(), &options)
-            .map_err(|error| Error::Unrelated(format!("a batch that cannot be encoded: {error}")))?;
+        RecordBatchEncoder::encode(&mut bytes, &records.collect::<Vec<_>>(), &options).map_err(
+            |error| Error::Unrelated(format!("a batch that cannot be encoded: {error}")),
+        )?;
         // The checksum follows the offset, the length, the leader epoch and the magic byte.
         if let Some(checksum) = bytes.get_mut(8 + 4 + 4 + 1).filter(|_| self.has_wrong_checksum) {
             *checksum ^= 1;
@@ -181,8 +182,9 @@ pub(crate) struct InFlight(Option<Pending<ProduceRequest>>);
 impl Connection<'_> {
     pub(crate) fn send_batch(&mut self, to: &Partition, batch: &Batch) -> Result<InFlight> {
         let version = self.version::<ProduceRequest>(to.topic.versions(13))?;
-        let data =
-            PartitionProduceData::default().with_index(to.index).with_records(Some(batch.encode()?));
+        let data = PartitionProduceData::default()
+            .with_index(to.index)
+            .with_records(Some(batch.encode()?));
         let topic = TopicProduceData::default()
             .with_name(topic_name(&to.topic.name))
             .with_topic_id(to.topic.id)
@@ -296,7 +298,9 @@ impl<'a> Log<'a> {
                 let new = fetched.records(&self.partition).iter().filter(|it| it.offset >= offset);
                 records.extend(new.cloned());
                 if records.len() > MAX_RECORDS {
-                    return Err(Error::Unexpected(format!("over {MAX_RECORDS} records from Fetch")));
+                    return Err(Error::Unexpected(format!(
+                        "over {MAX_RECORDS} records from Fetch"
+                    )));
                 }
                 let is_complete = records.iter().any(|it| it.value == last);
                 if is_complete || records.len() == count {

@@ -179,7 +179,8 @@ fn find(context: &Context, name: &str, creates: bool) -> Result<(Topic, Leaders)
 
 fn listed<'a>(response: &'a MetadataResponse, name: &str) -> Result<&'a MetadataResponseTopic> {
     let named = response.topics.iter().find(|it| it.name.as_ref().is_some_and(|it| it.0 == *name));
-    let topic = named.ok_or_else(|| Error::Retriable("a response to Metadata without the topic".into()))?;
+    let topic =
+        named.ok_or_else(|| Error::Retriable("a response to Metadata without the topic".into()))?;
     success("Metadata", topic.error_code)?;
     Ok(topic)
 }

@@ -1,0 +1,143 @@
+//! Wrong calls, and peers that do not speak the protocol.
+
+use crate::proxy::{Hook, Proxy};
+use crate::{Run, side_by_side};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::wire::bytes::Bytes;
+use kafka_coordination::wire::kafka_protocol::messages::{
+    ApiKey, CreateTopicsRequest, FetchRequest, MetadataRequest,
+};
+use std::io::{Read, Write};
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+use std::time::Duration;
+
+#[test]
+fn a_wrong_call_ends_with_2_before_any_request() {
+    let proxy = Proxy::start([]);
+    let address = &*proxy.address;
+    let calls: [(&[&str], &str); 7] = [
+        (&[], "ADDRESS"),
+        (&["9092"], "expected one HOST:PORT"),
+        (&[&format!("PLAINTEXT://{address}")], "expected one HOST:PORT"),
+        (&[address, "--only", "session"], "no name of a check begins with that word"),
+        (&[address, "--skip", ""], "no name of a check begins with that word"),
+        (&[address, "--only", "fetch", "--skip", "f"], "leaves no check"),
+        (&[address, "--fail-writes", "true"], "--resume-writes"),
+    ];
+    for (arguments, message) in calls {
+        let run = Run::of(arguments);
+        assert!(run.status == Some(2) && run.errors.contains(message), "{arguments:?}: {run:#?}");
+    }
+    assert_eq!(proxy.broker.request_count(ApiKey::ApiVersions), 0);
+}
+
+#[test]
+fn a_peer_that_is_no_broker_ends_the_run_with_2() {
+    // An `ApiVersions` that claims four billion entries.
+    let false_count = b"\0\0\0\x0b\0\0\0\x01\0\0\xff\xff\xff\xff\x0f";
+    let peers: [(&[u8], bool, &str); 6] = [
+        (b"", true, "a closed connection in place of the response to ApiVersions"),
+        (b"\0\0\0\x09\0\0", true, "a closed connection"),
+        (b"HTTP/1.1 400 Bad Request\r\n", false, "\"HTTP\" announces 1213486160 bytes"),
+        (b"\0\0\0\x04\0\0\0\x07", false, "its correlation id is 7, not 1"),
+        (false_count, false, "a response to ApiVersions 3 that cannot be decoded"),
+        (b"\0\0\0\x09\0\0", false, "no response to ApiVersions, for 30 s"),
+    ];
+    side_by_side(peers, |(response, closes, message)| {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let peer = thread::spawn(move || {
+            let (mut client, _) = listener.accept().unwrap();
+            client.read_exact(&mut [0; 4]).unwrap();
+            client.write_all(response).unwrap();
+            (!closes).then_some(client)
+        });
+        let run = Run::of(&[&address]);
+        assert!(
+            run.errors.starts_with(&format!("error: no broker at {address}. Got ")),
+            "{run:#?}"
+        );
+        assert!(run.status == Some(2) && run.errors.contains(message), "{run:#?}");
+        peer.join().unwrap();
+    });
+}
+
+fn only_line(hook: Hook, check: &str) -> String {
+    let proxy = Proxy::start([hook]);
+    let run = Run::of(&[&proxy.address, "--only", check]);
+    assert_eq!(run.status, Some(1), "{run:#?}");
+    assert!(!run.output.contains("docs/"), "it blames a step: {run:#?}");
+    run.output.strip_suffix("\n0 passed, 1 failed, 0 skipped\n").unwrap().to_owned()
+}
+
+#[test]
+fn a_response_that_cannot_be_decoded_is_not_retried_and_blames_no_step() {
+    let count = Arc::new(AtomicUsize::new(0));
+    let commits = Arc::clone(&count);
+    let cut = Hook::on_frames(Some(ApiKey::OffsetCommit as i16), move |call, frame| {
+        commits.fetch_add(1, Ordering::SeqCst);
+        Some(call.forward_frame(&frame)?.slice(..10))
+    });
+    let line = only_line(cut, "group-commit");
+    assert!(line.contains("that cannot be decoded"), "{line}");
+    assert_eq!(count.load(Ordering::SeqCst), 1);
+}
+
+#[test]
+fn a_failed_set_up_blames_no_step() {
+    let refuses = Hook::after(|_, _: &CreateTopicsRequest, response| {
+        response.topics[0].error_code = ErrorCode::PolicyViolation.code();
+    });
+    assert_eq!(
+        only_line(refuses, "producer-retries"),
+        "FAIL  producer-retries: Its set-up has failed. \
+         Got POLICY_VIOLATION (44) in the response to CreateTopics."
+    );
+}
+
+#[test]
+fn an_offset_that_overflows_causes_no_panic() {
+    let overflows = Hook::after(|_, _: &FetchRequest, response| {
+        let records = response.responses[0].partitions[0].records.as_mut().unwrap();
+        // The second batch has two records. The checksum does not cover its offset.
+        let second = 12 + usize::from(records[11]);
+        let parts = [&records[..second], &i64::MAX.to_be_bytes(), &records[second + 8..]];
+        *records = Bytes::from(parts.concat());
+    });
+    let proxy = Proxy::start([overflows]);
+    let run = Run::of(&[&proxy.address, "--only", "producer-gap"]);
+    assert_eq!((run.status, &*run.errors), (Some(1), ""), "{run:#?}");
+}
+
+#[test]
+fn lasting_faults_end_a_check_with_one_escaped_line() {
+    // No resolver is asked for a name with a zero byte.
+    let host = format!("\u{1b}[2J\nok \0{}", "x".repeat(2000));
+    let advertises = Hook::after(move |_, _: &MetadataRequest, response| {
+        response.brokers[0].host = host.clone().into();
+    });
+    let closes = Hook::on_frames(Some(ApiKey::InitProducerId as i16), |_, _| None);
+    let trickles = Hook::on_frames(Some(ApiKey::InitProducerId as i16), |call, _| {
+        call.client.write_all(&1000_u32.to_be_bytes()).ok()?;
+        loop {
+            call.client.write_all(&[0]).ok()?;
+            thread::sleep(Duration::from_millis(500));
+        }
+    });
+    let faults = [
+        (advertises, "producer-checksum", "no connection to \\u{1b}[2J\\nok \\u{0}xxx"),
+        (
+            closes,
+            "producer-new-ids",
+            "a closed connection in place of the response to InitProducerId",
+        ),
+        (trickles, "producer-new-ids", "no response to InitProducerId, for 30 s"),
+    ];
+    side_by_side(faults, |(hook, check, came)| {
+        let line = only_line(hook, check);
+        assert!(line.contains(came) && line.len() < 500 && !line.contains('\n'), "{line}");
+    });
+}

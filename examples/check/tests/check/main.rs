@@ -1,0 +1,89 @@
+//! Runs the program on the test broker, behind a proxy that plants mistakes.
+#![allow(
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::std_instead_of_alloc,
+    clippy::std_instead_of_core,
+    clippy::unwrap_used,
+    reason = "a test has the standard library, and may fail by panicking"
+)]
+
+mod bad_input;
+// Their commands need `sh` and a named pipe.
+#[cfg(unix)]
+mod commands;
+#[cfg(unix)]
+mod mistakes;
+mod proxy;
+mod right_brokers;
+
+use std::process::{Command, Output};
+use std::thread;
+
+fn program() -> Command {
+    Command::new(env!("CARGO_BIN_EXE_kafka-coordination-check"))
+}
+
+#[derive(Debug)]
+struct Run {
+    status: Option<i32>,
+    output: String,
+    errors: String,
+}
+
+impl Run {
+    fn of(arguments: &[&str]) -> Self {
+        program().args(arguments).output().unwrap().into()
+    }
+
+    /// The names of the checks with this outcome, in order of the alphabet.
+    fn names(&self, outcome: &str) -> Vec<&str> {
+        let lines = self.output.lines().filter_map(|line| line.strip_prefix(outcome));
+        let mut names: Vec<&str> = lines.map(|it| it.trim().split(':').next().unwrap()).collect();
+        names.sort_unstable();
+        names
+    }
+}
+
+impl From<Output> for Run {
+    fn from(output: Output) -> Self {
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        Self {
+            status: output.status.code(),
+            output: text(output.stdout),
+            errors: text(output.stderr),
+        }
+    }
+}
+
+fn listed_names() -> Vec<String> {
+    let list = Run::of(&["--list"]).output;
+    let mut names: Vec<String> =
+        list.lines().map(|it| it.split(' ').next().unwrap().into()).collect();
+    names.sort();
+    names
+}
+
+/// Runs all cases at once, since each mostly waits.
+fn side_by_side<T: Send>(cases: impl IntoIterator<Item = T>, test: impl Fn(T) + Sync) {
+    thread::scope(|scope| {
+        for case in cases {
+            scope.spawn(|| test(case));
+        }
+    });
+}
+
+#[test]
+fn each_check_can_be_selected_alone_and_has_a_guide() {
+    let names = listed_names();
+    for name in &names {
+        assert_eq!(names.iter().filter(|it| it.starts_with(name)).count(), 1, "{name}");
+        let module = name.split('-').next().unwrap();
+        assert!(["producer", "fetch", "group"].contains(&module), "{name}");
+    }
+    let selected = Run::of(&["--list", "--only", "fetch", "--only=group-join", "--skip=fetch-s"]);
+    let is_selected = |name: &&String| {
+        (name.starts_with("fetch") && !name.starts_with("fetch-s")) || *name == "group-join"
+    };
+    assert_eq!(selected.output.lines().count(), names.iter().filter(is_selected).count());
+}

@@ -1,0 +1,38 @@
+//! Each check fails on a broker with its mistake, and names its guide.
+
+mod fetch;
+mod group;
+mod producer;
+
+use crate::commands::run_with_commands;
+use crate::proxy::{Hook, Proxy};
+use crate::{listed_names, side_by_side};
+
+/// A check, the mistake, and a part of what the check then says has come.
+type Case = (&'static str, Hook, &'static str);
+
+fn cases() -> impl Iterator<Item = Case> {
+    [producer::cases(), fetch::cases(), group::cases()].into_iter().flatten()
+}
+
+#[test]
+fn each_check_has_a_mistake() {
+    let mut names: Vec<&str> = cases().map(|(name, ..)| name).collect();
+    names.sort_unstable();
+    names.dedup();
+    assert_eq!(names, listed_names());
+}
+
+#[test]
+fn each_mistake_fails_its_check() {
+    side_by_side(cases(), |(name, mistake, came)| {
+        let run = run_with_commands(&Proxy::start([mistake]), &["--strict", "--only", name]);
+        let guide = format!(" See docs/modules/{}.md, ", name.split('-').next().unwrap());
+        let mut rest = &*run.output;
+        for part in [&format!("FAIL  {name}: Sent "), ". Expected ", ". Got ", came, &guide] {
+            rest = rest.split_once(part).unwrap_or_else(|| panic!("no {part:?} in {run:#?}")).1;
+        }
+        assert!(rest.ends_with(".\n0 passed, 1 failed, 0 skipped\n"), "{run:#?}");
+        assert_eq!(run.status, Some(1));
+    });
+}

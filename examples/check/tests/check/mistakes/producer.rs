@@ -1,0 +1,219 @@
+//! Mistakes with the guide to `producer`. Each request of the program has one batch.
+
+use super::Case;
+use crate::proxy::{Call, Hook};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::wire::bytes::{Bytes, BytesMut};
+use kafka_coordination::wire::kafka_protocol::messages::produce_response::{
+    PartitionProduceResponse, TopicProduceResponse,
+};
+use kafka_coordination::wire::kafka_protocol::messages::{
+    InitProducerIdRequest, ProduceRequest, ProduceResponse,
+};
+use kafka_coordination::wire::kafka_protocol::records::{
+    Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions,
+};
+use std::collections::{HashMap, HashSet};
+use std::net::TcpStream;
+use std::sync::Mutex;
+use std::thread;
+use std::time::{Duration, SystemTime};
+
+const SLOW_WRITE: Duration = Duration::from_millis(300);
+
+pub(super) fn cases() -> Vec<Case> {
+    let after_restart = |call: &Call<'_>, _: &Record| call.restarts() > 0;
+    let all_but_last = |call: &Call<'_>, it: &Record| call.restarts() > 0 && it.sequence < 8;
+    let old_records = |call: &Call<'_>, it: &Record| {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+        call.restarts() > 0 && it.timestamp / 1000 + 86_400 < now.try_into().unwrap()
+    };
+    let one_id = Hook::after(|_, _: &InitProducerIdRequest, it| it.producer_id = 7.into());
+    let one_entry = Hook::before(|_, it| edit(it, |it| it.producer_id = it.producer_id.min(0)));
+    let any_partition =
+        Hook::before(|_, it: &mut ProduceRequest| it.topic_data[0].partition_data[0].index = 0);
+    vec![
+        ("producer-new-ids", one_id, "the id 7 twice"),
+        ("producer-two-partitions", one_state(), "a log with [] in place of [a0 a1]"),
+        (
+            "producer-retries",
+            forgets(|_, _| true),
+            "offset 11 for the retry of the batch at offset 1",
+        ),
+        ("producer-race", writes_without_lock(), "a log with ["),
+        ("producer-disconnect", forgets(|call, _| has_gone(&call.client)), "a log with [a0 a1 a0"),
+        ("producer-in-flight", swaps_first_batches(), "a log with [a2 a3 a4"),
+        ("producer-gap", writes_rejected_batches(), "success at offset 3"),
+        ("producer-overlap", writes_rejected_batches(), "success at offset 3"),
+        ("producer-old-epoch", writes_rejected_batches(), "success at offset 5"),
+        ("producer-mixed", one_entry, "a log with [a0 a1 plain0 a2 a3 plain1] in place of"),
+        ("producer-checksum", takes_any_checksum(), "success at offset 1"),
+        ("producer-missing-partition", any_partition, "success at offset 1"),
+        ("producer-late-topic", forgets_connections(), "without the first before it"),
+        ("producer-restart-ids", counts_ids_in_memory(), "the id 1 twice"),
+        ("producer-restart-last-batch", forgets(after_restart), "for the retry"),
+        ("producer-restart-five-batches", forgets(all_but_last), "for the retry"),
+        ("producer-restart-old-records", forgets(old_records), "for the retry"),
+        ("producer-write-order", fails_with(ErrorCode::KafkaStorageError), "without the first"),
+        ("producer-write-order", fails_with(ErrorCode::UnknownServerError), "UNKNOWN_SERVER_ERROR"),
+        ("producer-write-retry", commits_before_writing(), "OUT_OF_ORDER_SEQUENCE_NUMBER (45)"),
+        ("producer-emptied-log", takes_emptied_log_for_new(), "OUT_OF_ORDER_SEQUENCE_NUMBER (45)"),
+    ]
+}
+
+fn batch(request: &mut ProduceRequest) -> &mut Bytes {
+    request.topic_data[0].partition_data[0].records.as_mut().unwrap()
+}
+
+fn records(request: &mut ProduceRequest) -> Vec<Record> {
+    RecordBatchDecoder::decode(&mut batch(request).clone()).unwrap().records
+}
+
+/// The producer id and the first sequence number, unless the batch has no producer.
+fn identity(request: &mut ProduceRequest) -> Option<(i64, i32)> {
+    let first = &records(request)[0];
+    (first.producer_id >= 0).then_some((first.producer_id, first.sequence))
+}
+
+fn edit(request: &mut ProduceRequest, change: impl Fn(&mut Record)) {
+    let mut records = records(request);
+    records.iter_mut().for_each(change);
+    let mut bytes = BytesMut::new();
+    let options = RecordEncodeOptions { version: 2, compression: Compression::None };
+    RecordBatchEncoder::encode(&mut bytes, &records, &options).unwrap();
+    *batch(request) = bytes.freeze();
+}
+
+/// The broker then stores the batch without any check, and does not remember it.
+fn remove_producer(request: &mut ProduceRequest) {
+    edit(request, |record| {
+        record.producer_id = -1;
+        record.producer_epoch = -1;
+        record.sequence = i32::try_from(record.offset).unwrap() - 1;
+    });
+}
+
+fn response(error: ErrorCode) -> ProduceResponse {
+    let partition = PartitionProduceResponse::default().with_error_code(error.code());
+    let topic = TopicProduceResponse::default().with_partition_responses(vec![partition]);
+    ProduceResponse::default().with_responses(vec![topic])
+}
+
+/// The state lacks the batches whose first record meets the condition.
+fn forgets(condition: fn(&Call<'_>, &Record) -> bool) -> Hook {
+    Hook::before(move |call, request| {
+        if condition(call, &records(request)[0]) {
+            remove_producer(request);
+        }
+    })
+}
+
+/// Whether the client closes its connection during a slow write.
+fn has_gone(client: &TcpStream) -> bool {
+    client.set_read_timeout(Some(SLOW_WRITE)).unwrap();
+    let has_gone = client.peek(&mut [0]).is_ok_and(|count| count == 0);
+    client.set_read_timeout(None).unwrap();
+    has_gone
+}
+
+fn one_state() -> Hook {
+    let stored = Mutex::new(HashSet::new());
+    Hook::on(move |call, mut request| match identity(&mut request) {
+        Some(it) if !stored.lock().unwrap().insert(it) => Some(response(ErrorCode::None)),
+        _ => call.forward(&request),
+    })
+}
+
+fn writes_without_lock() -> Hook {
+    let stored = Mutex::new(HashSet::new());
+    Hook::on(move |call, mut request| {
+        let Some(identity) = identity(&mut request) else { return call.forward(&request) };
+        if stored.lock().unwrap().contains(&identity) {
+            return Some(response(ErrorCode::None));
+        }
+        thread::sleep(SLOW_WRITE);
+        stored.lock().unwrap().insert(identity);
+        remove_producer(&mut request);
+        call.forward(&request)
+    })
+}
+
+/// The second batch in flight overtakes the first, which the broker then takes for a duplicate.
+fn swaps_first_batches() -> Hook {
+    Hook::on(|call, mut request| match identity(&mut request) {
+        Some((_, 0)) => Some(response(ErrorCode::None)),
+        _ => call.forward(&request),
+    })
+}
+
+fn writes_rejected_batches() -> Hook {
+    Hook::on(|call, mut request: ProduceRequest| {
+        let response = call.forward(&request)?;
+        if response.responses[0].partition_responses[0].error_code == 0 {
+            return Some(response);
+        }
+        remove_producer(&mut request);
+        call.forward(&request)
+    })
+}
+
+fn takes_any_checksum() -> Hook {
+    Hook::before(|_, request| {
+        if RecordBatchDecoder::decode(&mut batch(request).clone()).is_err() {
+            let mut bytes = batch(request).to_vec();
+            bytes[17] ^= 1;
+            *batch(request) = bytes.into();
+        }
+    })
+}
+
+/// The broker remembers a refusal for a missing topic only with its connection.
+fn forgets_connections() -> Hook {
+    Hook::on(|call, request: ProduceRequest| {
+        call.broker = TcpStream::connect(call.broker.peer_addr().ok()?).ok()?;
+        call.forward(&request)
+    })
+}
+
+fn counts_ids_in_memory() -> Hook {
+    let counters = Mutex::new(HashMap::new());
+    Hook::after(move |call, _: &InitProducerIdRequest, response| {
+        let mut counters = counters.lock().unwrap();
+        let counter = counters.entry(call.restarts()).or_insert(0);
+        *counter += 1;
+        response.producer_id = (*counter).into();
+    })
+}
+
+/// A failed write gets this error, and no call of `refuse`.
+fn fails_with(error: ErrorCode) -> Hook {
+    Hook::on(
+        move |call, request: ProduceRequest| {
+            if call.writes_fail() { Some(response(error)) } else { call.forward(&request) }
+        },
+    )
+}
+
+fn commits_before_writing() -> Hook {
+    let failed = Mutex::new(None);
+    Hook::on(move |call, mut request| {
+        let mut failed = failed.lock().unwrap();
+        if call.writes_fail() {
+            *failed = identity(&mut request);
+            Some(response(ErrorCode::KafkaStorageError))
+        } else if failed.is_some() && *failed == identity(&mut request) {
+            Some(response(ErrorCode::None))
+        } else {
+            call.forward(&request)
+        }
+    })
+}
+
+fn takes_emptied_log_for_new() -> Hook {
+    Hook::on(|call, mut request| match identity(&mut request) {
+        Some((_, 1..)) if call.restarts() > 0 => {
+            Some(response(ErrorCode::OutOfOrderSequenceNumber))
+        }
+        _ => call.forward(&request),
+    })
+}

@@ -1,0 +1,167 @@
+//! Brokers that differ from Kafka in ways that clients handle: none may fail a check.
+
+use crate::proxy::{Hook, Proxy};
+use crate::{Run, side_by_side};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::wire::kafka_protocol::messages::{
+    ApiKey, ApiVersionsRequest, CreateTopicsRequest, DeleteGroupsRequest, DeleteTopicsRequest,
+    FetchRequest, MetadataRequest, ProduceRequest,
+};
+use std::collections::{BTreeSet, HashSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+/// Lists only the APIs to which `newest` gives a version, up to that one.
+fn with_versions(newest: fn(ApiKey, i16, i16) -> Option<i16>) -> Hook {
+    Hook::after(move |_, _: &ApiVersionsRequest, response| {
+        response.api_keys.retain_mut(|it| {
+            let key = ApiKey::try_from(it.api_key).ok();
+            let version = key.and_then(|key| newest(key, it.min_version, it.max_version));
+            it.max_version = version.unwrap_or_default();
+            version.is_some()
+        });
+    })
+}
+
+fn oldest_versions() -> Hook {
+    with_versions(|key, oldest, _| match key {
+        ApiKey::Produce => Some(3),
+        ApiKey::Fetch => Some(7),
+        ApiKey::Metadata => Some(4),
+        _ => Some(oldest),
+    })
+}
+
+fn slow() -> Hook {
+    Hook::on_frames(None, |call, frame| {
+        thread::sleep(Duration::from_millis(50));
+        call.forward_frame(&frame)
+    })
+}
+
+/// Each seventh batch is stored, and its response is lost.
+fn loses_responses() -> Hook {
+    let count = AtomicUsize::new(1);
+    Hook::on(move |call, request: ProduceRequest| {
+        let response = call.forward(&request);
+        response.filter(|_| !count.fetch_add(1, Ordering::SeqCst).is_multiple_of(7))
+    })
+}
+
+/// Responds to a duplicate as Kafka 0.11 did, without its offset.
+fn reports_duplicates() -> Hook {
+    let offsets = Mutex::new(HashSet::new());
+    Hook::after(move |_, _: &ProduceRequest, response| {
+        let topic = &mut response.responses[0];
+        let partition = &mut topic.partition_responses[0];
+        let place = (topic.topic_id, topic.name.clone(), partition.index, partition.base_offset);
+        if partition.error_code == 0 && !offsets.lock().unwrap().insert(place) {
+            partition.error_code = ErrorCode::DuplicateSequenceNumber.code();
+            partition.base_offset = -1;
+        }
+    })
+}
+
+/// Evicts each of the first sessions at its first incremental fetch.
+fn evicts_sessions() -> Hook {
+    let count = AtomicUsize::new(0);
+    Hook::before(move |_, request: &mut FetchRequest| {
+        if request.session_epoch == 1 && count.fetch_add(1, Ordering::SeqCst) < 20 {
+            request.session_id ^= 1;
+        }
+    })
+}
+
+/// Ends each response with a part of a batch, as Kafka may.
+fn cuts_batches() -> Hook {
+    Hook::after(|_, _: &FetchRequest, response| {
+        let partitions = response.responses.iter_mut().flat_map(|it| &mut it.partitions);
+        for records in partitions.filter_map(|it| it.records.as_mut()).filter(|it| !it.is_empty()) {
+            *records = [records, &records[..30]].concat().into();
+        }
+    })
+}
+
+#[test]
+fn no_right_broker_fails() {
+    let no_creation =
+        with_versions(|key, _, newest| (key != ApiKey::CreateTopics).then_some(newest));
+    let brokers = [
+        ("oldest versions", oldest_versions(), ""),
+        ("slow", slow(), "group"),
+        ("no CreateTopics", no_creation, "group"),
+        ("lost responses", loses_responses(), "group"),
+        ("duplicates without offsets", reports_duplicates(), "group"),
+        ("evictions", evicts_sessions(), "group"),
+        ("partial batches", cuts_batches(), "group"),
+    ];
+    side_by_side(brokers, |(name, hook, skipped)| {
+        let proxy = Proxy::start([hook]);
+        let mut arguments = vec![&*proxy.address];
+        if !skipped.is_empty() {
+            arguments.extend(["--skip", skipped]);
+        }
+        let run = Run::of(&arguments);
+        assert_eq!(run.status, Some(0), "{name}: {}", run.output);
+        for check in ["producer-retries", "fetch-session-byte-limit"] {
+            assert!(run.names("ok").contains(&check), "{name}: {}", run.output);
+        }
+    });
+}
+
+#[test]
+fn a_check_is_skipped_with_the_reason_and_never_counts_as_passed() {
+    let no_sessions = Hook::after(|_, _: &FetchRequest, response| response.session_id = 0);
+    let no_groups = with_versions(|key, _, newest| match key {
+        ApiKey::JoinGroup => None,
+        ApiKey::Fetch => Some(12),
+        _ => Some(newest),
+    });
+    let proxy = Proxy::start([no_sessions, no_groups]);
+    let reasons = [
+        ("fetch-session-idle", "the broker opens no fetch session"),
+        ("fetch-unknown-topic-id", "it needs Fetch 13 to 18, and the broker has 4 to 12"),
+        ("group-join", "the broker has no JoinGroup"),
+        ("producer-late-topic", "it needs --strict, since in Kafka a second batch overtakes"),
+        ("producer-restart-ids", "it needs --restart"),
+        ("producer-write-order", "it needs --fail-writes and --resume-writes"),
+    ];
+    for (name, reason) in reasons {
+        let run = Run::of(&[&proxy.address, "--only", name]);
+        assert!(run.output.starts_with(&format!("skip  {name}: {reason}")), "{run:#?}");
+        assert!(run.output.ends_with("\n0 passed, 0 failed, 1 skipped\n"), "{run:#?}");
+        assert_eq!((run.status, &*run.errors), (Some(2), "error: no check ran\n"));
+    }
+}
+
+#[test]
+fn a_run_removes_its_own_topics_and_groups_and_no_others() {
+    let names: Arc<Mutex<[BTreeSet<String>; 3]>> = Arc::default();
+    let record = |list: usize| {
+        let names = Arc::clone(&names);
+        move |name: &str| names.lock().unwrap()[list].insert(name.to_owned())
+    };
+    let (created, deleted, deleted_group) = (record(0), record(1), record(2));
+    let proxy = Proxy::start([
+        Hook::before(move |_, it: &mut CreateTopicsRequest| assert!(created(&it.topics[0].name))),
+        Hook::after(move |_, _: &DeleteTopicsRequest, response| {
+            assert_eq!(response.responses[0].error_code, 0);
+            deleted(response.responses[0].name.as_ref().unwrap());
+        }),
+        Hook::after(move |_, _: &DeleteGroupsRequest, response| {
+            assert_eq!(response.results[0].error_code, 0);
+            deleted_group(&response.results[0].group_id);
+        }),
+        Hook::before(|_, it: &mut MetadataRequest| assert!(it.topics.is_some(), "all topics")),
+    ]);
+    proxy.broker.create_topic("check-foreign", 1);
+    for _ in 0..2 {
+        let run = Run::of(&[&proxy.address, "--only=group-stale", "--only=producer-gap"]);
+        assert_eq!((run.status, &*run.errors), (Some(0), ""), "{run:#?}");
+    }
+    let [created, deleted, deleted_groups] = &*names.lock().unwrap();
+    assert_eq!((created.len(), deleted_groups.len()), (6, 4));
+    assert_eq!(created, deleted);
+}
