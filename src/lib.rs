@@ -244,6 +244,7 @@ mod coordinator;
 mod error_code;
 mod events;
 mod heap;
+mod java_address;
 mod journal;
 mod leader_epoch;
 #[cfg(feature = "cluster")]

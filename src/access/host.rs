@@ -1,6 +1,7 @@
 //! The client addresses that the host of an ACL stands for.
 
-use alloc::format;
+use crate::java_address::JavaAddress;
+use alloc::string::ToString;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// A set of addresses.
@@ -53,8 +54,7 @@ impl Hosts {
 /// Other notations would give a client other rights here than on Kafka's brokers.
 fn java_ipv6(text: &str) -> Option<Ipv6Addr> {
     let address: Ipv6Addr = text.parse().ok()?;
-    let groups = address.segments().map(|group| format!("{group:x}"));
-    (groups.join(":") == text).then_some(address)
+    (JavaAddress(address.into()).to_string() == text).then_some(address)
 }
 
 /// Parses an IPv6 address, which may have brackets and a zone as in Java. The zone is ignored.

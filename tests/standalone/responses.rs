@@ -59,6 +59,21 @@ fn members_join_with_their_client_id_and_address() {
     assert_eq!(group.authorized_operations, 3400);
 }
 
+#[test]
+fn the_host_of_a_member_is_written_as_in_java() {
+    for (address, expected) in [
+        ("::1", "/0:0:0:0:0:0:0:1"),
+        ("2001:DB8::0a:1", "/2001:db8:0:0:0:0:a:1"),
+        ("::ffff:127.0.0.1", "/127.0.0.1"),
+    ] {
+        let mut host = Host::new(config());
+        let client = host.broker.connect(address.parse().unwrap()).unwrap();
+        assert_eq!(host.call(client, 3, join_group("g")).generation_id, 1);
+        let describe = DescribeGroupsRequest::default().with_groups(vec![text("g")]);
+        assert_eq!(&*host.request(6, describe).groups[0].members[0].client_host, expected);
+    }
+}
+
 fn leave(member: MemberIdentity) -> LeaveGroupRequest {
     let members = vec![member.with_reason(Some(text("closed")))];
     LeaveGroupRequest::default().with_group_id(text("g")).with_members(members)

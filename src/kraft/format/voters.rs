@@ -1,12 +1,12 @@
 //! Parsing of voters and bootstrap servers from configs and command-line options.
 
+use crate::java_address::JavaAddress;
 use crate::kraft::voters::{
     DirectoryId, Endpoint, Endpoints, Host, ListenerName, ParseDirectoryIdError, ReplicaKey,
     SupportedVersions, VoterNode, VoterSet,
 };
 use crate::sort::SortedMap;
 use alloc::collections::BTreeSet;
-use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
@@ -357,10 +357,7 @@ fn format_like_java(host: &Host) -> Host {
         return "localhost".into();
     }
     let Ok(address) = host.parse::<Ipv6Addr>() else { return host.clone() };
-    if let Some(address) = address.to_ipv4_mapped() {
-        return address.to_string().into();
-    }
-    address.segments().map(|part| format!("{part:x}")).join(":").into()
+    JavaAddress(address.into()).to_string().into()
 }
 
 /// Strips spaces and control characters from both ends, like Java's `String.trim`.

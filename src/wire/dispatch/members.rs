@@ -15,6 +15,7 @@ use super::call::ReplyKind;
 use super::{Context, Exchange, GroupCall};
 use crate::error_code::ErrorCode;
 use crate::group::{ClassicGroupError, ConsumerGroupError, GroupResponse};
+use crate::java_address::JavaAddress;
 use crate::wire::group::{
     self, GroupClient, consumer_heartbeat_response, heartbeat_response, join_error_response,
     join_group_response, leave_group_response, not_found_message, sync_group_response,
@@ -30,7 +31,7 @@ pub(super) struct OwnedClient {
 impl OwnedClient {
     pub(super) fn new(context: &Context<'_>) -> Self {
         // Java's `InetAddress` format, which Kafka's tools show.
-        let host = format!("/{}", context.client_address);
+        let host = format!("/{}", JavaAddress(context.client_address));
         Self { id: context.header.client_id.clone().unwrap_or_default(), host }
     }
 
