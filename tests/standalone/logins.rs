@@ -212,17 +212,33 @@ fn each_connection_is_sent_to_the_address_of_its_listener() {
         assert!(matches!(result, Err(CallError::Misuse { .. })));
     }
     host.broker.set_advertised_address(outside, "kafka", 29_092).unwrap();
-    for (client, address) in [(inside, "localhost:9092"), (outside, "kafka:29092")] {
-        let broker = &host.call(client, 12, metadata("orders")).brokers[0];
-        assert_eq!(format!("{}:{}", broker.host, broker.port), address);
-        let found = host.call(client, 3, FindCoordinatorRequest::default().with_key(text("g")));
-        assert_eq!(format!("{}:{}", found.host, found.port), address);
-        let resource = DescribeConfigsResource::default()
-            .with_resource_type(4)
-            .with_resource_name(text("1"))
-            .with_configuration_keys(Some(vec![text("advertised.listeners")]));
-        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let listeners = host.call(client, 4, request).results[0].configs[0].value.clone();
-        assert_eq!(listeners.unwrap().as_str(), format!("PLAINTEXT://{address}"));
+    assert_sent_to(&mut host, inside, ("localhost", 9092), "PLAINTEXT://localhost:9092");
+    assert_sent_to(&mut host, outside, ("kafka", 29_092), "PLAINTEXT://kafka:29092");
+}
+
+#[test]
+fn an_ipv6_address_is_advertised_without_brackets() {
+    for spelling in ["[::1]", "::1"] {
+        let mut config = config();
+        config.advertised_host = spelling.into();
+        let mut host = Host::with_orders(config);
+        let [inside, outside] = [host.connect(), host.connect()];
+        host.broker.set_advertised_address(outside, spelling, 29_092).unwrap();
+        assert_sent_to(&mut host, inside, ("::1", 9092), "PLAINTEXT://[::1]:9092");
+        assert_sent_to(&mut host, outside, ("::1", 29_092), "PLAINTEXT://[::1]:29092");
     }
+}
+
+fn assert_sent_to(host: &mut Host, client: ConnectionId, address: (&str, i32), listener: &str) {
+    let broker = &host.call(client, 12, metadata("orders")).brokers[0];
+    assert_eq!((&*broker.host, broker.port), address);
+    let found = host.call(client, 3, FindCoordinatorRequest::default().with_key(text("g")));
+    assert_eq!((&*found.host, found.port), address);
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(4)
+        .with_resource_name(text("1"))
+        .with_configuration_keys(Some(vec![text("advertised.listeners")]));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let listeners = host.call(client, 4, request).results[0].configs[0].value.clone();
+    assert_eq!(listeners.unwrap().as_str(), listener);
 }

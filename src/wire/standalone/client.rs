@@ -27,10 +27,13 @@ impl Client {
 
     /// The host and the port that this client is sent to.
     pub(super) fn advertised<'a>(&'a self, config: &'a BrokerConfig) -> (&'a str, u16) {
-        match &self.advertised {
+        let (host, port) = match &self.advertised {
             Some((host, port)) => (host, *port),
             None => (&config.advertised_host, config.advertised_port),
-        }
+        };
+        // Clients add the brackets of an IPv6 address themselves.
+        let bare = host.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+        (bare.filter(|it| it.contains(':')).unwrap_or(host), port)
     }
 
     pub(super) fn with_context<T>(

@@ -27,7 +27,7 @@ use crate::wire::dispatch::IdMatcher;
 #[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "each is a config of its own")]
 pub struct BrokerConfig {
-    /// The host that clients are sent to.
+    /// The host that clients are sent to. They get an IPv6 address without its brackets.
     pub advertised_host: String,
     /// The port that clients are sent to.
     pub advertised_port: u16,
