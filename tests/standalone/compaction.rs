@@ -428,7 +428,7 @@ fn after_half_a_round_a_compacted_batch_does_not_return_for_its_lost_replacement
     write_mixed(&mut host, 0..60);
     assert!(host.store.contains_key(&source));
     let mut host = Host::open(quick_config(), without_index(&host.store)).unwrap();
-    assert_eq!(host.fetch("orders", 0, 1), Err(ErrorCode::KafkaStorageError));
+    assert_eq!(host.fetch("orders", 0, 1), Err(ErrorCode::CorruptMessage));
 }
 
 #[test]

@@ -371,7 +371,7 @@ fn beside_a_damaged_batch_each_attempt_of_an_idle_broker_costs_one_get() {
     // A move tries the write too, once the round has replaced its other batches.
     assert!((5..=12).contains(&gets(&host)), "{} gets", gets(&host));
     assert_eq!(warnings, 6);
-    assert_eq!(read_from(&mut host, 0), Err(ErrorCode::KafkaStorageError));
+    assert_eq!(read_from(&mut host, 0), Err(ErrorCode::CorruptMessage));
 
     host.store.insert(name, intact);
     host.advance(11 * MINUTE_MS);

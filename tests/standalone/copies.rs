@@ -251,7 +251,7 @@ fn a_damaged_batch_stays_where_it_is_until_it_is_repaired() {
     host.advance(REST_MS);
     assert_eq!(objects_with(&host.store, "expired"), [name.as_str()]);
     assert_eq!(host.fetch("kept", 0, 0).unwrap(), kept(0..3));
-    assert_eq!(host.fetch("kept", 0, 3), Err(ErrorCode::KafkaStorageError));
+    assert_eq!(host.fetch("kept", 0, 3), Err(ErrorCode::CorruptMessage));
     host.requests.clear();
     host.advance(REST_MS);
     assert_eq!(host.requests, [], "it is not read at each check");

@@ -218,14 +218,16 @@ fn a_consumer_gets_the_records_before_a_damaged_one_and_then_an_error() {
         |name: &&String| store[*name].windows(50).any(|it| it == value(offset).as_bytes());
     let name = writes.iter().find(has_record).unwrap();
     let previous = store.range(..name.clone()).next_back().unwrap().1;
-    for store in [
-        with_change(&store, name, |it| *it.last_mut().unwrap() ^= 1),
-        with_change(&store, name, |it| it.truncate(it.len() - 1)),
-        with_change(&store, name, Vec::clear),
-        with_change(&store, name, |it| *it = previous.to_vec()),
-        without(&store, name),
+    // Java's consumer throws the first error, and retries the second in silence.
+    let [corrupt, missing] = [ErrorCode::CorruptMessage, ErrorCode::KafkaStorageError];
+    for (store, error) in [
+        (with_change(&store, name, |it| *it.last_mut().unwrap() ^= 1), corrupt),
+        (with_change(&store, name, |it| it.truncate(it.len() - 1)), corrupt),
+        (with_change(&store, name, Vec::clear), corrupt),
+        (with_change(&store, name, |it| *it = previous.to_vec()), corrupt),
+        (without(&store, name), missing),
     ] {
-        assert_eq!(consume(store.clone()), (offset, Some(ErrorCode::KafkaStorageError)));
+        assert_eq!(consume(store.clone()), (offset, Some(error)));
         let mut host = Host::open(config(), store).unwrap();
         assert_eq!(host.fetch("orders", 0, 4).unwrap().len(), RECORDS - 4);
     }

@@ -124,7 +124,7 @@ fn a_rebuild_lists_the_writes_after_one_with_a_damaged_batch() {
     let mut store = without_index(&finish(import));
     damage_value(&mut store, "kept 001");
     let mut host = Host::open(config(), store).unwrap();
-    assert_eq!(host.fetch("orders", 0, 1), Err(ErrorCode::KafkaStorageError));
+    assert_eq!(host.fetch("orders", 0, 1), Err(ErrorCode::CorruptMessage));
     assert_eq!(host.fetch("orders", 0, 2), Ok(kept(2..10)));
 }
 

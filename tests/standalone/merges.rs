@@ -79,7 +79,7 @@ fn a_merge_leaves_a_damaged_batch_where_it_is() {
     delete_later_batch(&mut host);
     host.advance(CHECK_INTERVAL_MS);
     assert_eq!(gets_of_fetch(&mut host, "kept", 0, 4), 1);
-    assert_eq!(host.fetch("kept", 0, 3), Err(ErrorCode::KafkaStorageError));
+    assert_eq!(host.fetch("kept", 0, 3), Err(ErrorCode::CorruptMessage));
     host.store.insert(name, intact);
     host.advance(CHECK_INTERVAL_MS);
     assert_eq!(host.fetch("kept", 0, 0).unwrap(), kept(0..RECORDS));

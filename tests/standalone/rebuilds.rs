@@ -109,10 +109,10 @@ fn only_the_batches_of_a_lost_write_fail_until_it_is_back() {
     host.remove_topic("busy");
     for _ in 0..2 {
         assert_eq!(host.fetch("kept", 0, 0).unwrap(), kept(0..3));
-        assert_eq!(host.fetch("kept", 0, 3), Err(ErrorCode::KafkaStorageError));
+        assert_eq!(host.fetch("kept", 0, 3), Err(ErrorCode::CorruptMessage));
         assert_eq!(host.fetch("kept", 0, 4).unwrap(), kept(4..30));
         let lookup = host.request(LIST_OFFSETS, list_offsets("kept", 0, START_MS + 1));
-        assert_eq!(error(lookup.topics[0].partitions[0].error_code), ErrorCode::KafkaStorageError);
+        assert_eq!(error(lookup.topics[0].partitions[0].error_code), ErrorCode::CorruptMessage);
         // The other writes are copied and deleted.
         host.advance(REST_MS);
         assert_eq!(objects_with(&host.store, "expired"), [name.as_str()]);
@@ -173,7 +173,7 @@ fn the_source_of_a_lost_copy_stays_until_its_records_are_deleted() {
 
     let mut host = rebuild(without_index(&host.store));
     for _ in 0..2 {
-        assert_eq!(host.fetch("kept", 0, 3), Err(ErrorCode::KafkaStorageError));
+        assert_eq!(host.fetch("kept", 0, 3), Err(ErrorCode::CorruptMessage));
         host.advance(REST_MS);
         assert!(host.store.contains_key(&source));
         assert!(host.broker.stats().obsolete_objects >= objects_with(&host.store, "expired").len());
@@ -202,13 +202,13 @@ fn a_compacted_batch_does_not_return_when_its_replacement_is_lost() {
     host.store.remove(&copy);
 
     let mut host = rebuild(without_index(&host.store));
-    assert_eq!(host.fetch("orders", 0, 0), Err(ErrorCode::KafkaStorageError));
+    assert_eq!(host.fetch("orders", 0, 0), Err(ErrorCode::CorruptMessage));
     // Compaction does not take the lost batches for a gap of its own.
     host.config.compacts_topics = true;
     host.reload();
     host.produce("orders", 0, keyed(header, &["c=1"])).unwrap();
     host.advance(REST_MS);
-    assert_eq!(host.fetch("orders", 0, 0), Err(ErrorCode::KafkaStorageError));
+    assert_eq!(host.fetch("orders", 0, 0), Err(ErrorCode::CorruptMessage));
     assert_eq!(read_from(&mut host, 3).unwrap(), ["3 c=1"]);
 }
 

@@ -5,7 +5,8 @@
 
 use alloc::collections::BTreeMap;
 
-use super::reads::MAX_SPANS;
+use super::reads::{MAX_SPANS, ReadFailure};
+use crate::error_code::ErrorCode;
 use crate::time::Monotonic;
 use crate::topic::TopicIdPartition;
 
@@ -25,15 +26,15 @@ pub(super) struct Backoff {
     /// 0 if no read from this offset has failed.
     pause_ms: i64,
     pub(super) retry_at: Monotonic,
-    /// Whether consumers get an error until then. Otherwise they get no records.
-    pub(super) is_reported: bool,
+    /// The error that consumers get until then. Without one they get no records.
+    pub(super) error: Option<ErrorCode>,
     /// How many objects the next fetch may read.
     objects: usize,
 }
 
 impl Backoff {
     const fn new(objects: usize, now: Monotonic) -> Self {
-        Self { first_failure: now, pause_ms: 0, retry_at: now, is_reported: false, objects }
+        Self { first_failure: now, pause_ms: 0, retry_at: now, error: None, objects }
     }
 
     fn is_current(&self, now: Monotonic) -> bool {
@@ -62,12 +63,11 @@ impl Backoffs {
         self.get(position, now).map_or(usize::MAX, |it| it.objects)
     }
 
-    /// The batch at `position` could not be read, by a read that began at `read_start`. It `is_damaged`, or
-    /// else the storage has failed.
+    /// The batch at `position` could not be read, by a read that began at `read_start`.
     pub(super) fn failed(
         &mut self,
         position: FetchPosition,
-        is_damaged: bool,
+        failure: ReadFailure,
         read_start: Monotonic,
         now: Monotonic,
     ) -> Backoff {
@@ -80,8 +80,12 @@ impl Backoffs {
         }
         backoff.pause_ms = (2 * backoff.pause_ms).clamp(FIRST_PAUSE_MS, MAX_PAUSE_MS);
         backoff.retry_at = now.saturating_add(backoff.pause_ms);
-        backoff.is_reported =
-            is_damaged || now.millis_since(backoff.first_failure) >= UNREPORTED_MS;
+        backoff.error = match failure {
+            ReadFailure::Storage if now.millis_since(backoff.first_failure) < UNREPORTED_MS => None,
+            // Clients retry this. A copy or a new owner may have deleted the object during the read.
+            ReadFailure::Storage | ReadFailure::Missing => Some(ErrorCode::KafkaStorageError),
+            ReadFailure::Damaged => Some(ErrorCode::CorruptMessage),
+        };
         if self.last_cleanup.is_none_or(|it| now.millis_since(it) >= IDLE_MS) {
             self.last_cleanup = Some(now);
             self.by_position.retain(|_, it| it.is_current(now));

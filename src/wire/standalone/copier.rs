@@ -21,7 +21,7 @@ use super::index::StoredBatch;
 use super::journal::Position;
 use super::live_writes::{cost, step_bytes};
 use super::merges::Merges;
-use super::reads::{Reader, Reads};
+use super::reads::{ReadFailure, Reader, Reads};
 use super::rows::Row;
 use crate::events::debug;
 use crate::time::Monotonic;
@@ -258,11 +258,11 @@ impl Broker {
                     None => break,
                     Some(Ok(bytes)) => job.read.push((row, bytes.to_vec())),
                     // It stays where it is, and keeps its write, which an operator may yet repair.
-                    Some(Err(_)) => {
+                    Some(Err(failure)) => {
                         self.logs.objects.writes.set_aside(row.1.write);
                         let retry_time = self.now.saturating_add(RETRY_INTERVAL_MS);
                         self.copier.retry_time.get_or_insert(retry_time);
-                        has_failed |= reads.has_failed(&row.1);
+                        has_failed |= failure == ReadFailure::Storage;
                     }
                 }
             }

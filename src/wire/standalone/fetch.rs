@@ -15,7 +15,7 @@ use super::connection::Connection;
 use super::format::{Damage, Object};
 use super::index::{BatchIndex, StoredBatch};
 use super::logs::Partition;
-use super::reads::{Reader, Reads};
+use super::reads::{ReadFailure, Reader, Reads};
 use crate::broker::PartitionLog;
 use crate::codec::BATCH_HEADER_SIZE;
 use crate::error_code::ErrorCode;
@@ -57,8 +57,8 @@ impl Fetch {
 
     /// Answers a call whose batches must not be read yet.
     fn back_off(&mut self, call: &FetchCall, log: &PartitionLog, backoff: Backoff) {
-        if backoff.is_reported {
-            self.exchange.fail(call, ErrorCode::KafkaStorageError);
+        if let Some(error) = backoff.error {
+            self.exchange.fail(call, error);
         } else {
             self.exchange.postpone(call, log);
             self.retry_at = self.retry_at.into_iter().chain([backoff.retry_at]).min();
@@ -186,17 +186,14 @@ impl Broker {
                 }
             };
             let unreadable = |it| self.limits.unreadable(it, self.now);
-            let Prefix { runs, end_offset, unreadable } =
-                prefix_of(batches, &read, reads, unreadable);
+            let Prefix { runs, end_offset, failure } = prefix_of(batches, &read, reads, unreadable);
             let backoffs = &mut self.read_queue.backoffs;
             let start = position(&call, &read);
             if !runs.is_empty() {
                 backoffs.succeeded(start, end_offset, self.now);
             }
-            let backoff = unreadable.map(|batch| {
-                let is_damaged = !reads.has_failed(&batch);
-                backoffs.failed((start.0, end_offset), is_damaged, fetch.read_start, self.now)
-            });
+            let backoff = failure
+                .map(|it| backoffs.failed((start.0, end_offset), it, fetch.read_start, self.now));
             if let Some(backoff) = backoff.filter(|_| runs.is_empty()) {
                 fetch.back_off(&call, log, backoff);
             } else {
@@ -256,22 +253,22 @@ struct Prefix<'a> {
     /// Each is a range of adjacent batches in a buffer.
     runs: Vec<(&'a Bytes, Range<usize>)>,
     end_offset: i64,
-    /// The next batch, if it is damaged or its read has failed.
-    unreadable: Option<StoredBatch>,
+    /// What is wrong with the next batch.
+    failure: Option<ReadFailure>,
 }
 
 fn prefix_of<'a>(
     batches: &[StoredBatch],
     read: &BatchRead,
     reads: &'a Reads,
-    mut unreadable: impl FnMut((Object, Damage)) -> ErrorCode,
+    mut unreadable: impl FnMut((Object, Damage)),
 ) -> Prefix<'a> {
     let mut runs = Vec::<(&Bytes, Range<usize>)>::new();
     let mut end_offset = read.offsets.start;
     for &batch in batches {
         let (buffer, range) = match reads.get(&batch, &mut unreadable) {
             Some(Ok(found)) => found,
-            Some(Err(_)) => return Prefix { runs, end_offset, unreadable: Some(batch) },
+            Some(Err(failure)) => return Prefix { runs, end_offset, failure: Some(failure) },
             None => break,
         };
         end_offset = batch.end_offset();
@@ -283,5 +280,5 @@ fn prefix_of<'a>(
             None => runs.push((buffer, range)),
         }
     }
-    Prefix { runs, end_offset, unreadable: None }
+    Prefix { runs, end_offset, failure: None }
 }

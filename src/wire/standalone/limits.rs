@@ -5,7 +5,6 @@ use core::fmt::Display;
 
 use super::client::Client;
 use super::format::{Damage, Object};
-use crate::error_code::ErrorCode;
 use crate::events::{WarningInterval, warn};
 use crate::time::Monotonic;
 use crate::wire::Preamble;
@@ -34,16 +33,11 @@ impl Limits {
         }
     }
 
-    /// Returns the error for a client that needs a batch of this object.
-    pub(super) fn unreadable(
-        &mut self,
-        (object, damage): (Object, Damage),
-        now: Monotonic,
-    ) -> ErrorCode {
+    /// For an object with a batch that cannot be used.
+    pub(super) fn unreadable(&mut self, (object, damage): (Object, Damage), now: Monotonic) {
         if self.is_due("unreadable", now) {
             warn!(%object, reason = damage.reason.as_str(), "a stored batch cannot be read");
         }
-        ErrorCode::KafkaStorageError
     }
 
     /// For a request that closes its connection, which is all that its client learns.

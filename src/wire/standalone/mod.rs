@@ -157,10 +157,10 @@
 //!
 //! While the storage fails to read, a fetch gets no records of that partition, and a lookup by time waits. The
 //! broker reads one object after a pause that grows to five seconds, and returns `KAFKA_STORAGE_ERROR` after
-//! 30 seconds. A missing or damaged batch gets that error at once.
+//! 30 seconds. A missing batch gets that error at once, and a damaged one gets `CORRUPT_MESSAGE`.
 //!
 //! A load rebuilds a damaged or missing object of the index from the writes, with a warning. If one of those
-//! is lost too, or is from 0.1.2, the reads of its batches get `KAFKA_STORAGE_ERROR`, and it is never deleted.
+//! is lost too, or is from 0.1.2, the reads of its batches get `CORRUPT_MESSAGE`, and it is never deleted.
 //!
 //! # Copies
 //!

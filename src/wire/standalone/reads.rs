@@ -15,7 +15,6 @@ use super::requests::Request;
 use super::storage::{Purpose, StorageRequest, StorageResponse};
 use super::{Broker, ConnectionId};
 use crate::codec::RecordBatch;
-use crate::error_code::ErrorCode;
 
 /// How many ranges one request reads at a time.
 pub(super) const MAX_SPANS: usize = 256;
@@ -24,7 +23,6 @@ pub(super) const MAX_SPANS: usize = 256;
 const MAX_READS_IN_FLIGHT: usize = 256;
 /// How many bytes between two batches of an object are read, to save a request.
 const MAX_GAP_BYTES: usize = 1 << 20;
-const STORAGE_FAILED: &str = "the storage has failed";
 
 /// A range of a write that is read with one request.
 #[derive(Debug)]
@@ -32,7 +30,7 @@ struct Span {
     write: u64,
     range: Range<usize>,
     /// `None` while it is being read.
-    bytes: Option<Result<Bytes, &'static str>>,
+    bytes: Option<Result<Bytes, ReadFailure>>,
 }
 
 impl Span {
@@ -67,6 +65,17 @@ pub(super) struct ReadQueue {
     waiting: VecDeque<VecDeque<SpanRead>>,
     in_flight: usize,
     pub(super) backoffs: Backoffs,
+}
+
+/// Why a batch cannot be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReadFailure {
+    /// The storage has failed to read it, and it may well be intact.
+    Storage,
+    /// Its object does not exist.
+    Missing,
+    /// Its bytes are wrong, or the index has lost it.
+    Damaged,
 }
 
 #[derive(Debug, Default)]
@@ -123,8 +132,8 @@ impl Reads {
         if let Some(span) = self.spans.get_mut(index) {
             span.bytes = Some(match response {
                 StorageResponse::Bytes(bytes) => Ok(bytes),
-                StorageResponse::NotFound => Err("it is missing"),
-                _ => Err(STORAGE_FAILED),
+                StorageResponse::NotFound => Err(ReadFailure::Missing),
+                _ => Err(ReadFailure::Storage),
             });
         }
     }
@@ -139,39 +148,40 @@ impl Reads {
         self.spans.get(after.checked_sub(1)?).filter(|it| it.has(batch))
     }
 
-    /// Whether the storage has failed to read a batch, which may well be intact.
-    pub(super) fn has_failed(&self, batch: &StoredBatch) -> bool {
-        self.span_of(batch).is_some_and(|it| matches!(it.bytes, Some(Err(STORAGE_FAILED))))
-    }
-
     /// The buffer that has a batch, and its place there. `None` if it was not read. O(bytes).
     ///
-    /// `unreadable` gets a batch that is damaged, or is another one, and returns its error.
+    /// `unreadable` gets the object of a batch that cannot be used, and the reason.
     pub(super) fn get(
         &self,
         batch: &StoredBatch,
-        unreadable: impl FnOnce((Object, Damage)) -> ErrorCode,
-    ) -> Option<Result<(&Bytes, Range<usize>), ErrorCode>> {
+        unreadable: impl FnOnce((Object, Damage)),
+    ) -> Option<Result<(&Bytes, Range<usize>), ReadFailure>> {
         if batch.is_unlisted() {
             let part = Object(Kind::Index, batch.write);
-            return Some(Err(unreadable((part, "it is lost, and could not be rebuilt".into()))));
+            unreadable((part, "it is lost, and could not be rebuilt".into()));
+            return Some(Err(ReadFailure::Damaged));
         }
         let bytes = batch.bytes();
         let span = self.span_of(batch)?;
         let range = bytes.start - span.range.start..bytes.end - span.range.start;
-        let checked = span.bytes.as_ref()?.as_ref().map_err(|reason| Damage::from(*reason));
-        let checked =
-            checked.and_then(|buffer| check(buffer.get(range.clone()), batch).map(|()| buffer));
-        let object = Object(Kind::Write, batch.write);
-        Some(checked.map(|buffer| (buffer, range)).map_err(|damage| unreadable((object, damage))))
+        let (failure, damage) = match span.bytes.as_ref()? {
+            Ok(buffer) => match check(buffer.get(range.clone()), batch) {
+                Ok(()) => return Some(Ok((buffer, range))),
+                Err(damage) => (ReadFailure::Damaged, damage),
+            },
+            Err(ReadFailure::Missing) => (ReadFailure::Missing, "it is missing".into()),
+            Err(failure) => (*failure, "the storage has failed".into()),
+        };
+        unreadable((Object(Kind::Write, batch.write), damage));
+        Some(Err(failure))
     }
 
     /// Like [`get`](Self::get), for a caller that keeps no part of the buffer. A gap has no bytes.
     pub(super) fn bytes(
         &self,
         batch: &StoredBatch,
-        unreadable: impl FnOnce((Object, Damage)) -> ErrorCode,
-    ) -> Option<Result<&[u8], ErrorCode>> {
+        unreadable: impl FnOnce((Object, Damage)),
+    ) -> Option<Result<&[u8], ReadFailure>> {
         if batch.is_gap() {
             return Some(Ok(&[]));
         }

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use kafka_protocol::messages::ListOffsetsResponse;
 
 use super::Broker;
+use super::backoff::Backoff;
 use super::codec::MeteredCodec;
 use super::connection::Connection;
 use super::index::{StoredBatch, UNKNOWN_TIME};
@@ -83,15 +84,10 @@ impl Broker {
             let bytes_of = |batch: &StoredBatch| {
                 let read = reads.bytes(batch, |it| self.limits.unreadable(it, self.now))?;
                 let position = (partition, batch.base_offset);
-                if read.is_ok() {
-                    backoffs.succeeded(position, batch.end_offset(), self.now);
+                if let Err(failure) = read {
+                    backoffs.failed(position, failure, searches.read_start, self.now);
                 } else {
-                    backoffs.failed(
-                        position,
-                        !reads.has_failed(batch),
-                        searches.read_start,
-                        self.now,
-                    );
+                    backoffs.succeeded(position, batch.end_offset(), self.now);
                 }
                 read.ok()
             };
@@ -105,8 +101,8 @@ impl Broker {
                 Ok((Progress::Needs(batch), it)) => {
                     let position = (partition, batch.base_offset);
                     match backoffs.pause(position, self.now) {
-                        Some(backoff) if backoff.is_reported => {
-                            searches.exchange.complete(id, ErrorCode::KafkaStorageError.into());
+                        Some(Backoff { error: Some(error), .. }) => {
+                            searches.exchange.complete(id, error.into());
                             continue;
                         }
                         Some(backoff) => {

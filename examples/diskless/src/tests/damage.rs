@@ -112,6 +112,10 @@ fn a_fetch_gets_the_batches_before_a_damaged_or_missing_one_and_then_an_error() 
         // The last byte of the batch, and that of its base offset.
         let flips = [intact.len() - 1, base_offset + 7].map(|at| Some(flipped(&intact, at)));
         for damaged in flips.into_iter().chain([Some(intact.slice(..intact.len() - 1)), None]) {
+            let expected = match damaged {
+                Some(_) => ErrorCode::CorruptMessage,
+                None => ErrorCode::KafkaStorageError,
+            };
             match damaged {
                 Some(bytes) => world.store.overwrite(&name, bytes),
                 None => world.store.remove(&name),
@@ -121,7 +125,7 @@ fn a_fetch_gets_the_batches_before_a_damaged_or_missing_one_and_then_an_error() 
             let mut offset = 0;
             assert_eq!(client.fetch(0, &mut offset, 0, 0).await.unwrap().records.len(), 3);
             let error = client.try_fetch(0, &mut offset, 0, 0).await.unwrap_err();
-            assert_eq!(error, ErrorCode::KafkaStorageError);
+            assert_eq!(error, expected);
             assert_eq!(client.read_from(0, 4).await.len(), 30);
         }
     });
