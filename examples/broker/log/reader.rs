@@ -372,18 +372,22 @@ impl Log {
         old_format.unwrap_or_else(|| self.corruption_error_at(offset, reason))
     }
 
-    /// Logs the error of a read, and returns the retriable code for the client.
+    /// Logs the error of a read, and returns the code for the client.
     pub(crate) fn read_error(error: &io::Error) -> ErrorCode {
         if error.kind() == io::ErrorKind::NotConnected {
             return ErrorCode::NotLeaderOrFollower;
         }
         READ_WARNING.warn(format_args!("records cannot be read: {error}"));
-        ErrorCode::KafkaStorageError
+        match error.kind() {
+            // Damage lasts, and Java's consumer would retry the other code in silence.
+            io::ErrorKind::InvalidData => ErrorCode::CorruptMessage,
+            _ => ErrorCode::KafkaStorageError,
+        }
     }
 }
 
 /// Calls `read` with the segments that overlap `offsets`, and with the log start offset.
-fn read_unlocked<T>(
+pub(super) fn read_unlocked<T>(
     log: &Mutex<Log>,
     offsets: &Range<i64>,
     read: impl Fn(&Segments, i64) -> io::Result<T>,

@@ -2,6 +2,7 @@
 
 use super::crash::NOW;
 use super::leader::parse;
+use crate::log::reader::read_unlocked;
 use crate::log::{
     LastShutdown, Log, LogContext, Positions, compact, find_timestamp, read_blocking,
 };
@@ -14,7 +15,9 @@ use kafka_coordination::log::BatchSummary;
 use kafka_coordination::wire::dispatch::AvailableBytes;
 use kafka_coordination::{ErrorCode, Random, TopicId, TopicIdPartition};
 use rand_pcg::Pcg32;
+use std::cell::Cell;
 use std::num::NonZeroU32;
+use std::ops::ControlFlow;
 use std::sync::Mutex;
 use std::{fs, io};
 
@@ -96,6 +99,33 @@ fn where_the_system_cannot_tell_only_recent_appends_are_read_under_the_lock() {
     assert_eq!(read(&log, 11), would_block);
     assert_eq!(parse(&read_blocking(&Mutex::new(log), 5..12, 1, true).unwrap()).count(), 1);
     injection::clear();
+}
+
+/// To the read, the shortened file looks damaged.
+#[test]
+fn a_read_that_races_with_truncations_is_never_corrupt() {
+    for (races, expected) in [(1, Ok(())), (usize::MAX, Err(ErrorCode::KafkaStorageError))] {
+        let directory = Directory::new("racing").unwrap();
+        let (mut log, _) = Log::open(&LogContext::default(), directory.path(), NOW).unwrap();
+        let records = batch(&[1], 100).unwrap();
+        for _ in 0..20 {
+            log.produce(&records, NOW).unwrap();
+        }
+        let (log, raced) = (Mutex::new(log), Cell::new(0));
+        let read = read_unlocked(&log, &(0..20), |view, _| {
+            let is_racing = raced.get() < races;
+            if is_racing {
+                raced.set(raced.get() + 1);
+                let end = view.active().unwrap().next_offset();
+                lock(&log).local.truncate(end - 1, NOW).unwrap();
+            }
+            let read = view.for_each_batch(0, |_, _| Ok(ControlFlow::Continue(())));
+            let code = read.as_ref().err().map(Log::read_error);
+            assert_eq!(code, is_racing.then_some(ErrorCode::CorruptMessage));
+            read
+        });
+        assert_eq!(read.map_err(|error| Log::read_error(&error)), expected);
+    }
 }
 
 /// A message of format 0 or 1 without a key or a value.
