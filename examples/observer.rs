@@ -10,6 +10,7 @@
 mod route;
 
 use bytes::Bytes;
+use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::log::{ControlLog, LogIndex, SnapshotReader, encode_log_batch};
 use kafka_coordination::kraft::message::{LogBatch, Node, Request, Response};
 use kafka_coordination::kraft::voters::{
@@ -48,8 +49,8 @@ fn main() -> Result<(), BoxError> {
     config.can_become_voter = false;
     // As in Kafka, bootstrap servers get the node ids -2, -3, and so on.
     for (address, index) in controllers.split(',').zip(2..) {
-        let (host, port) = address.rsplit_once(':').ok_or("an address is HOST:PORT")?;
-        config.bootstrap.push(Node { id: -index, host: host.into(), port: port.parse()? });
+        let Address { host, port } = address.parse().or(Err("an address is HOST:PORT"))?;
+        config.bootstrap.push(Node { id: -index, host, port });
     }
     let control = ControlLog::new(VoterSet::empty());
     let storage = Storage { election: None, log: LogIndex::new(), control };

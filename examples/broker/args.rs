@@ -11,12 +11,14 @@ use crate::config::group::DEFAULT_HEARTBEAT_MS;
 use crate::config::static_config::{self, StaticConfig};
 use crate::coordinator::StallPoint;
 use crate::net::Listeners;
+use crate::net::lookup::check_zone;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgGroup, CommandFactory, FromArgMatches, Parser, value_parser};
 use environment::environment_warning;
 use kafka_coordination::access::AuthorizerConfig;
 use std::ffi::OsString;
+use std::net::SocketAddrV6;
 use std::path::{Path, PathBuf, absolute};
 use std::sync::Arc;
 use std::{env, io};
@@ -466,6 +468,10 @@ fn parse_listen_address(argument: &str) -> Result<String, &'static str> {
     if argument.strip_prefix(':').is_some_and(|port| !port.contains(':')) {
         return Err("expected PORT or HOST:PORT; the host 0.0.0.0 is every interface");
     }
+    // Without brackets the system parses the address, and takes the name of an interface too.
+    if argument.starts_with('[') {
+        check_zone(argument)?;
+    }
     if !argument.bytes().all(|byte| byte.is_ascii_digit()) {
         return Ok(argument.to_owned());
     }
@@ -483,7 +489,9 @@ fn parse_controller(argument: &str) -> Result<Endpoint, &'static str> {
 
 fn parse_endpoint(argument: &str) -> Result<Endpoint, &'static str> {
     const FORMAT_ERROR: &str = "expected HOST:PORT, such as broker.example:9092 or [::1]:9092";
-    let endpoint = split_address(without_scheme(argument)?);
+    let argument = without_scheme(argument)?;
+    check_zone(argument)?;
+    let endpoint = split_address(argument);
     let endpoint = endpoint.filter(|it| !it.host.is_empty() && it.port > 0).ok_or(FORMAT_ERROR)?;
     if matches!(endpoint.host.as_str(), "0.0.0.0" | "::") {
         return Err("the wildcard address cannot be connected to");
@@ -491,14 +499,16 @@ fn parse_endpoint(argument: &str) -> Result<Endpoint, &'static str> {
     Ok(endpoint)
 }
 
-/// Splits `HOST:PORT`. The host may be empty, and the port 0.
+/// Splits `HOST:PORT`. The host may be empty, and the port 0. As in Kafka, an IPv6 address may lack
+/// its brackets, and have a zone.
 pub(crate) fn split_address(address: &str) -> Option<Endpoint> {
     let (host, port) = address.rsplit_once(':')?;
     let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let is_legal = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
+    let is_ipv6 = |it: &str| format!("[{it}]:0").parse::<SocketAddrV6>().is_ok();
     let host = match bracketed {
-        Some(address) if address.parse::<std::net::Ipv6Addr>().is_ok() => address,
-        None if host.len() <= 255 && host.chars().all(is_legal) => host,
+        Some(address) if is_ipv6(address) => address,
+        None if is_ipv6(host) || host.len() <= 255 && host.chars().all(is_legal) => host,
         _ => return None,
     };
     Some(Endpoint { host: host.to_owned(), port: port.parse().ok()? })

@@ -26,8 +26,8 @@ use crate::topics::{MetadataCache, Topics};
 use kafka_coordination::broker::Replication;
 use kafka_coordination::{Monotonic, SystemClock};
 use std::error::Error;
-use std::io;
 use std::sync::{Arc, Mutex};
+use std::{io, iter};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
@@ -36,6 +36,8 @@ use tokio::task::JoinSet;
 pub(crate) struct Broker {
     pub(crate) args: Args,
     pub(crate) limits: Limits,
+    /// `fetch.max.bytes`.
+    pub(crate) fetch_max_bytes: usize,
     pub(crate) stats: Arc<Stats>,
     pub(crate) network: Arc<Network>,
     pub(crate) access: Arc<Access>,
@@ -105,6 +107,7 @@ impl Broker {
             network: Arc::new(Network::new(&limits)),
             internal_topics: InternalTopicCreator::new(metadata_source.clone(), clock, spawner),
             faults: ResponseFaults::new(args.drop_responses, args.seed),
+            fetch_max_bytes: args.static_config().value("fetch.max.bytes"),
             args,
             limits,
             stats,
@@ -122,7 +125,7 @@ impl Broker {
 
     /// Runs the background tasks, and serves clients on the first listener.
     pub(crate) async fn run(self: Arc<Self>, listener: TcpListener) {
-        tokio::join!(Arc::clone(&self).serve(vec![listener]), self.run_tasks());
+        tokio::join!(Arc::clone(&self).serve(vec![vec![listener]]), self.run_tasks());
     }
 
     /// Runs the replication timer and the background tasks.
@@ -136,10 +139,11 @@ impl Broker {
         });
     }
 
-    /// Serves clients, with a socket for each listener. The ports are closed before a shutdown
+    /// Serves clients, with the sockets of each listener. The ports are closed before a shutdown
     /// flushes the logs, which may take long.
-    pub(crate) async fn serve(self: Arc<Self>, sockets: Vec<TcpListener>) {
-        let sockets: Vec<_> = self.cache.node.listeners.all.iter().cloned().zip(sockets).collect();
+    pub(crate) async fn serve(self: Arc<Self>, sockets: Vec<Vec<TcpListener>>) {
+        let listeners = self.cache.node.listeners.all.iter().cloned().zip(sockets);
+        let sockets = listeners.flat_map(|(it, sockets)| iter::repeat(it).zip(sockets)).collect();
         let (network, stats) = (Arc::clone(&self.network), Arc::clone(&self.stats));
         let server = Server { handler: Arc::clone(&self), network, stats };
         tokio::select! {

@@ -11,8 +11,9 @@ A KRaft node: a voter or an observer of a metadata quorum, on its own or togethe
 
   --id N                        the node id
   --data-dir DIR                the log directory
-  --listen HOST:PORT            the address to listen on; port 0 picks a free port (default: 127.0.0.1:9093)
-  --advertised HOST:PORT        the address advertised to other nodes (default: the listen address)
+  --listen HOST:PORT            the address to listen on, or each address of a name; port 0 picks a free port
+                                (default: 127.0.0.1:9093)
+  --advertised HOST:PORT        the address advertised to other nodes (default: the first listen address)
   --listener NAME               the listener name (default: CONTROLLER)
   --cluster-id ID               the cluster id: letters, digits, - _ and .; required to format
   --bootstrap-servers HOST:PORT,...
@@ -141,6 +142,10 @@ impl Args {
                 Short('h') | Long("help") => args.help = true,
                 other => return Err(other.unexpected()),
             }
+        }
+        // Without brackets the system parses the address, and takes the name of an interface too.
+        if args.listen.starts_with('[') {
+            crate::lookup::check_zone(&args.listen)?;
         }
         Ok(args)
     }

@@ -52,8 +52,12 @@
     reason = "a program, which has the standard library"
 )]
 
+#[path = "../broker/net/accept.rs"]
+mod accept;
 mod api;
 mod args;
+#[path = "../kraft_server/bind.rs"]
+mod bind;
 mod client;
 #[path = "../broker/net/frame.rs"]
 mod frame;
@@ -140,16 +144,20 @@ async fn run(args: Args) -> Result<bool, Failure> {
 /// Runs a node until it is shut down, or cannot continue.
 async fn serve(args: Args) -> Result<bool, Failure> {
     let listen = &args.listen;
-    let listener = TcpListener::bind(listen).await.map_err(|error| format!("{listen}: {error}"))?;
+    let bound = bind::bind_each(listen, server::listen, TcpListener::local_addr);
+    let (addresses, listeners): (Vec<_>, _) =
+        bound.map_err(|error| format!("{listen}: {error}"))?.into_iter().unzip();
     let (inputs, input_receiver) = mpsc::channel(INPUT_CAPACITY);
     let max_connections = server::fit_connections(args.max_connections)?;
-    let address = listener.local_addr()?;
+    let address = *addresses.first().ok_or("--listen has no address")?;
     let node = Node::start(&args, address, inputs.clone(), Watchdog::spawn())?;
     // Install the signal handlers before printing the "listening" line.
     let mut signals = Signals::new()?;
-    print_line(&format!("listening on {address}"));
+    for address in addresses {
+        print_line(&format!("listening on {address}"));
+    }
     let mut node_task = tokio::task::spawn_blocking(move || node.run(input_receiver));
-    tokio::spawn(server::run(listener, max_connections, inputs.clone()));
+    tokio::spawn(server::run(listeners, max_connections, inputs.clone()));
     loop {
         let signal = tokio::select! {
             result = &mut node_task => return result?.map(|()| true),

@@ -1,5 +1,6 @@
 //! Accepting connections, and serving each one's requests in order.
 
+use crate::accept::accept_any;
 use crate::api::{self, Decoded, RoutedRequest};
 use crate::node::{Input, Request};
 use crate::{frame, print_line};
@@ -7,6 +8,7 @@ use bytes::Bytes;
 use kafka_coordination::wire::Preamble;
 use kafka_protocol::messages::ApiKey;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -58,12 +60,22 @@ pub(crate) fn fit_connections(wanted: usize) -> io::Result<usize> {
     Ok(allowed.min(wanted).clamp(1, Semaphore::MAX_PERMITS))
 }
 
+pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let listener = std::net::TcpListener::bind(address)?;
+    listener.set_nonblocking(true)?;
+    TcpListener::from_std(listener)
+}
+
 /// Accepts connections forever.
-pub(crate) async fn run(listener: TcpListener, max_connections: usize, node: mpsc::Sender<Input>) {
+pub(crate) async fn run(
+    mut listeners: Vec<TcpListener>,
+    max_connections: usize,
+    node: mpsc::Sender<Input>,
+) {
     let slots = Arc::new(Semaphore::new(max_connections));
     let mut spares = SpareConnections::default();
     loop {
-        let Ok((stream, _)) = listener.accept().await else {
+        let Ok((stream, _)) = accept_any(&mut listeners).await else {
             // Out of file descriptors, most likely: connections that end will free some.
             sleep(Duration::from_millis(100)).await;
             continue;

@@ -145,6 +145,9 @@ pub(crate) fn format(
         return Err("the disk is formatted already".into());
     }
     let node = DynamicVoter::new(node_id, address.host, address.port, DirectoryId::random(random))?;
+    if node.host().parse().is_ok_and(|ip: std::net::IpAddr| ip.is_unspecified()) {
+        tracing::warn!("{} is a wildcard, at which no other machine reaches a node", node.host());
+    }
     disk.store_synced_end_offset(0)?;
     disk.store_identity(&Identity { cluster_id: cluster_id.into(), node: node.clone() })?;
     Ok(node)

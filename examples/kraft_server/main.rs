@@ -13,6 +13,7 @@
     reason = "a program, which has the standard library"
 )]
 
+mod bind;
 mod client;
 mod connection;
 mod describe;

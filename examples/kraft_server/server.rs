@@ -1,6 +1,7 @@
 //! A running node. One thread owns the [`Host`]. Each inbound connection and each outbound request
 //! has a thread of its own, so a slow peer delays no other.
 
+use super::bind::bind_each;
 use super::client::{COMMAND_PREFIX, encode_outcome};
 use super::connection::{Connection, MAX_REQUEST_BYTES, Until};
 use super::describe;
@@ -66,13 +67,14 @@ pub(crate) fn run<D: Disk>(
     thread::spawn(move || warn_without_turns(&turns));
     let host = start()?;
     let node = host.disk.identity()?.ok_or("the disk is not formatted")?.node;
-    let listener = TcpListener::bind((node.host(), node.port()));
-    let listener = listener.map_err(|error| format!("{node} cannot listen: {error}"))?;
+    let bound = bind_each((node.host(), node.port()), TcpListener::bind, TcpListener::local_addr);
+    let bound = bound.map_err(|error| format!("{node} cannot listen: {error}"))?;
+    let listeners: Vec<_> = bound.into_iter().map(|(_, listener)| listener).collect();
     let (events, inbox) = mpsc::sync_channel(MAX_CONNECTIONS);
     let mut server = Server::new(host, clock, events.clone(), Resolver::new(Box::new(look_up)));
     // This can take all descriptors for a moment, so it must not run beside the host.
-    let limits = fit_connections(&listener);
-    thread::spawn(move || accept(&listener, limits, events));
+    let limits = fit_connections(listeners.first().ok_or("no address")?);
+    thread::spawn(move || accept(&listeners, limits, events));
     loop {
         server.turn(&inbox)?;
         let _is_full = turn.try_send(());
@@ -263,17 +265,25 @@ fn fit_connections(listener: &TcpListener) -> (usize, usize) {
     (total - spare, spare)
 }
 
-pub(crate) fn accept(
+pub(crate) fn accept(listeners: &[TcpListener], limits: (usize, usize), events: SyncSender<Event>) {
+    // Each connection holds one reference, so the limits count those of all listeners.
+    let events = Arc::new(events);
+    thread::scope(|scope| {
+        for listener in listeners {
+            scope.spawn(|| accept_on(listener, limits, &events));
+        }
+    });
+}
+
+fn accept_on(
     listener: &TcpListener,
     (limit, spare_limit): (usize, usize),
-    events: SyncSender<Event>,
+    events: &Arc<SyncSender<Event>>,
 ) {
-    // Each connection holds one reference.
-    let events = Arc::new(events);
     let mut next_warning = Instant::now();
     loop {
         let accepted = listener.accept().and_then(|(socket, _)| {
-            let count = Arc::strong_count(&events);
+            let count = Arc::strong_count(events);
             let is_spare = count > limit;
             if is_spare && next_warning <= Instant::now() {
                 tracing::warn!(
@@ -287,7 +297,7 @@ pub(crate) fn accept(
             if count > limit + spare_limit {
                 return Ok(());
             }
-            let events = Arc::clone(&events);
+            let events = Arc::clone(events);
             thread::Builder::new().spawn(move || {
                 if let Err(error) = serve(&socket, is_spare, &events) {
                     log_closed_connection(&*error);

@@ -3,6 +3,9 @@
 //! and `STORAGE_SEED` replays one. `tests/controllers` runs the whole program.
 
 #[cfg(feature = "wire")]
+#[path = "../../examples/kraft_server/bind.rs"]
+mod bind;
+#[cfg(feature = "wire")]
 #[allow(dead_code, reason = "only the program is a client")]
 #[path = "../../examples/kraft_server/client.rs"]
 mod client;
@@ -30,6 +33,8 @@ mod route;
 #[path = "../../examples/kraft_server/server.rs"]
 mod server;
 
+#[cfg(feature = "wire")]
+mod listening;
 // These test `files`, which needs Unix.
 #[cfg(all(feature = "std", unix))]
 mod on_files;

@@ -230,7 +230,14 @@ fn fetch_handler(broker: &Broker) -> FetchHandler<'_> {
     // Fault injection: each flag names the error code with which one fetch per client fails.
     let faults =
         SessionFaults { invalid_epoch: args.answer_71_once, id_not_found: args.answer_70_once };
-    FetchHandler { replicas, metadata: cache, network, stats, faults }
+    FetchHandler {
+        replicas,
+        metadata: cache,
+        network,
+        stats,
+        faults,
+        max_bytes: broker.fetch_max_bytes,
+    }
 }
 
 fn produce_handler(broker: &Broker) -> ProduceHandler<'_> {

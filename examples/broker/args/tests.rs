@@ -129,6 +129,38 @@ fn an_address_with_a_scheme_is_explained() {
 }
 
 #[test]
+fn an_ipv6_address_may_lack_its_brackets_and_have_a_zone_with_a_number() {
+    for (address, host) in [("::1:9", "::1"), ("[::1%1]:9", "::1%1"), ("fe80::a%2:9", "fe80::a%2")]
+    {
+        let expected = Endpoint { host: host.to_owned(), port: 9 };
+        let file = format!(
+            "node.id=2\nlisteners=PLAINTEXT://{address}\ncontroller.quorum.voters=1@{address}"
+        );
+        let args = Args::with_properties(file, "").unwrap();
+        let listener = &args.listeners().all[0];
+        assert_eq!(listener.address, format!("[{host}]:9"));
+        assert_eq!(listener.advertised.as_ref(), Some(&expected));
+        assert_eq!(args.cluster.controllers, [expected]);
+    }
+    for address in ["::1", ":::9", "a:b:9", "[a]:9", "[::1:9", "a%1:9", "[::1%]:9", "[::1%+1]:9"] {
+        assert!(parse(&format!("--advertised {address}")).is_err(), "{address}");
+    }
+}
+
+#[test]
+fn a_zone_with_a_name_is_explained() {
+    let address = "[fe80::1%eth0]:9092";
+    let options = ["--listen", "--advertised", "--metrics", "--controllers"];
+    let errors = options.map(|option| parse(&format!("{option} {address}")).unwrap_err());
+    let of_file = Args::with_properties(format!("listeners=PLAINTEXT://{address}"), "");
+    for error in errors.into_iter().chain([of_file.unwrap_err()]) {
+        assert!(error.to_string().contains("the number of its interface"), "{error}");
+    }
+    // The system looks this spelling up.
+    assert_eq!(parse("--listen fe80::1%eth0:9092").unwrap().listen, "fe80::1%eth0:9092");
+}
+
+#[test]
 fn configs_override_options_and_ignored_configs_are_listed() {
     let line = "--partitions 2 --config num.partitions=3 --config num.partitions=4 \
                     --config auto.create.topics.enable=FALSE --config ssl.key.password=secret \

@@ -20,6 +20,7 @@ const MAX_CLASSIC_SESSION: &str = "group.max.session.timeout.ms";
 
 /// Version 0.1.1 has ignored these configs, so an invalid value only gets a warning.
 pub(super) const LENIENT_CONFIGS: &[ConfigDefinition] = &[
+    broker_config("fetch.max.bytes", Int(1_024, i32::MAX), "57671680"),
     broker_config("group.consumer.max.assignment.interval.ms", NON_NEGATIVE_INT, "15000"),
     broker_config("group.consumer.max.heartbeat.interval.ms", POSITIVE_INT, "15000"),
     broker_config("group.consumer.max.session.timeout.ms", POSITIVE_INT, "60000"),

@@ -241,7 +241,7 @@ impl StaticConfig {
     }
 
     /// The value of a config, or else its default.
-    pub(super) fn value<T: FromStr + Default>(&self, name: &str) -> T {
+    pub(crate) fn value<T: FromStr + Default>(&self, name: &str) -> T {
         self.get(name).unwrap_or_else(|| default_of(name))
     }
 

@@ -42,6 +42,8 @@ pub(crate) struct FetchHandler<'a> {
     pub(crate) network: &'a Network,
     pub(crate) stats: &'a Stats,
     pub(crate) faults: SessionFaults,
+    /// `fetch.max.bytes`.
+    pub(crate) max_bytes: usize,
 }
 
 /// The header of a request, and its client.
@@ -122,7 +124,7 @@ impl FetchHandler<'_> {
         let deadline = Instant::now() + Duration::from_millis(max_wait_ms.try_into().unwrap_or(0));
         let quota_bytes =
             if fetch.is_from_follower() { usize::MAX } else { origin.1.meter.max_fetch_bytes() };
-        let max_bytes = quota_bytes.min(FetchExchange::DEFAULT_MAX_BYTES);
+        let max_bytes = quota_bytes.min(self.max_bytes);
         let (mut delayed, mut reserved, mut must_respond) = (None, None::<Reservation>, false);
         let mut permit = DiskPermit::new(&self.network.disk_permits);
         loop {

@@ -10,6 +10,7 @@ pub(crate) mod topics;
 use crate::broker::Broker;
 use crate::config::ConfigSource;
 use crate::config::definitions::{DEFINITIONS, find};
+use crate::net::accept::accept_any;
 use crate::stats::ListenerCounters;
 use crate::tasks::block;
 use crate::topics::Topic;
@@ -36,10 +37,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 static RESPONSES: Semaphore = Semaphore::const_new(4);
 
 /// Serves `GET /metrics` forever.
-pub(crate) async fn run(broker: Arc<Broker>, listener: TcpListener) {
+pub(crate) async fn run(broker: Arc<Broker>, mut sockets: Vec<TcpListener>) {
     let scrapes = Arc::new(Semaphore::new(MAX_SCRAPES));
     while let Ok(permit) = Arc::clone(&scrapes).acquire_owned().await {
-        let Ok((stream, _)) = listener.accept().await else {
+        let Ok((stream, _)) = accept_any(&mut sockets).await else {
             sleep(Duration::from_millis(100)).await;
             continue;
         };

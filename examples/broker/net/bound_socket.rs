@@ -3,52 +3,59 @@
 //! The kernel completes connections to a listening socket even if nobody accepts them. Clients would
 //! wait for a response instead of trying another broker, and a TCP readiness probe would pass.
 
+use super::bind::bind_each;
 use std::fmt::Display;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use tokio::net::{TcpListener, TcpSocket, lookup_host};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use tokio::net::{TcpListener, TcpSocket};
+use tracing::info;
 
 const BACKLOG: u32 = 1_024;
 /// Whether `SO_REUSEADDR` is needed for a port that has connections in `TIME_WAIT`. On Windows it
 /// would take over the port of a running process.
 const NEEDS_REUSE: bool = cfg!(not(windows));
 
-/// A socket that is bound, and does not listen yet.
+/// The sockets of one `HOST:PORT`, which are bound, and do not listen yet.
 #[derive(Debug)]
 pub(crate) struct BoundSocket {
-    socket: TcpSocket,
+    sockets: Vec<(SocketAddr, TcpSocket)>,
+    /// That of the first socket.
     pub(crate) address: SocketAddr,
     /// The command-line option or the config that has the address.
     option: &'static str,
 }
 
 impl BoundSocket {
-    /// Binds to the first address of `HOST:PORT` that is available. An empty host is every
-    /// interface, of both IP versions if the machine has IPv6.
-    pub(crate) async fn bind(option: &'static str, name: &str) -> Result<Self, String> {
-        let mut error = io::ErrorKind::AddrNotAvailable.into();
-        let addresses: Vec<SocketAddr> = match name.strip_prefix(':').map(str::parse::<u16>) {
-            Some(Ok(port)) if cfg!(windows) => vec![(Ipv4Addr::UNSPECIFIED, port).into()],
-            Some(Ok(port)) => {
-                vec![(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()]
-            }
-            _ => lookup_host(name).await.map_err(|it| message(option, name, &it))?.collect(),
+    /// Binds to each address of `HOST:PORT` that is available. An empty host is every interface, of
+    /// both IP versions if the machine has IPv6.
+    pub(crate) fn bind(option: &'static str, name: &str) -> Result<Self, String> {
+        let bound = match name.strip_prefix(':').map(str::parse::<u16>) {
+            Some(Ok(port)) if cfg!(windows) => Self::bind_to(option, (Ipv4Addr::UNSPECIFIED, port)),
+            Some(Ok(port)) => Self::bind_to(option, (Ipv6Addr::UNSPECIFIED, port))
+                .or_else(|_| Self::bind_to(option, (Ipv4Addr::UNSPECIFIED, port))),
+            _ => Self::bind_to(option, name),
         };
-        for address in addresses {
-            let socket = bind(address, false).or_else(|_| bind(address, NEEDS_REUSE));
-            match socket.and_then(|socket| Ok((socket.local_addr()?, socket))) {
-                Ok((address, socket)) => return Ok(Self { socket, address, option }),
-                Err(last) => error = last,
-            }
-        }
-        Err(message(option, name, &error))
+        bound.map_err(|error| message(option, name, &error))
     }
 
-    pub(crate) fn listen(self) -> Result<TcpListener, String> {
-        let Self { socket, address, option } = self;
-        // Connections inherit the option, and need it for the next start to bind.
-        let listener = socket.set_reuseaddr(NEEDS_REUSE).and_then(|()| socket.listen(BACKLOG));
-        listener.map_err(|error| message(option, address, &error))
+    fn bind_to(option: &'static str, name: impl ToSocketAddrs) -> io::Result<Self> {
+        let bind = |address| bind(address, false).or_else(|_| bind(address, NEEDS_REUSE));
+        let sockets = bind_each(name, bind, TcpSocket::local_addr)?;
+        let address = sockets.first().ok_or(io::ErrorKind::AddrNotAvailable)?.0;
+        Ok(Self { sockets, address, option })
+    }
+
+    pub(crate) fn listen(self) -> Result<Vec<TcpListener>, String> {
+        let listen = |(address, socket): (SocketAddr, TcpSocket)| {
+            // Connections inherit the option, and need it for the next start to bind.
+            let listener = socket.set_reuseaddr(NEEDS_REUSE).and_then(|()| socket.listen(BACKLOG));
+            // Scripts read one line for each listener from standard output, so this goes to the log.
+            if address != self.address && listener.is_ok() {
+                info!(%address, "a further address of the name is open");
+            }
+            listener.map_err(|error| message(self.option, address, &error))
+        };
+        self.sockets.into_iter().map(listen).collect()
     }
 }
 
@@ -72,6 +79,7 @@ fn message(option: &str, address: impl Display, error: &io::Error) -> String {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
+    use crate::net::accept::accept_any;
     use tokio::net::TcpStream;
 
     #[tokio::test]
@@ -80,18 +88,39 @@ mod tests {
         let mut connections = Vec::new();
         // The second round is a restart, while a connection of the first is still open.
         for _ in 0..2 {
-            let socket = BoundSocket::bind("--listen", &name).await.unwrap();
+            let socket = BoundSocket::bind("--listen", &name).unwrap();
             name = socket.address.to_string();
             let refused = TcpStream::connect(&name).await.unwrap_err();
             assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
-            let in_use = BoundSocket::bind("--metrics", &name).await.unwrap_err();
+            let in_use = BoundSocket::bind("--metrics", &name).unwrap_err();
             assert!(in_use.contains("in use") && in_use.contains("--metrics"), "{in_use}");
             assert!(in_use.ends_with("wait until it exits"), "{in_use}");
 
-            let listener = socket.listen().unwrap();
+            let listener = socket.listen().unwrap().remove(0);
             let client = TcpStream::connect(&name).await.unwrap();
             connections.push((client, listener.accept().await.unwrap()));
-            assert!(BoundSocket::bind("--listen", &name).await.is_err());
+            assert!(BoundSocket::bind("--listen", &name).is_err());
+        }
+    }
+
+    #[tokio::test]
+    async fn each_address_of_a_name_refuses_connections_until_all_listen() {
+        let found = [2, 1].map(|last| SocketAddr::from(([127, 0, 0, last], 0)));
+        let socket = BoundSocket::bind_to("--listen", &found[..]).unwrap();
+        let addresses = found.map(|it| SocketAddr::new(it.ip(), socket.address.port()));
+        assert_eq!(socket.address, addresses[0]);
+        for address in addresses {
+            let refused = TcpStream::connect(address).await.unwrap_err();
+            assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
+        }
+
+        let mut listeners = socket.listen().unwrap();
+        for address in [addresses[0], addresses[0], addresses[1], addresses[1]] {
+            let (client, accepted) =
+                tokio::join!(TcpStream::connect(address), accept_any(&mut listeners));
+            let (stream, peer) = accepted.unwrap();
+            assert_eq!(stream.local_addr().unwrap(), address);
+            assert_eq!(peer, client.unwrap().local_addr().unwrap());
         }
     }
 }

@@ -289,6 +289,7 @@ fn endpoints(file: &ConfigFile, key: &str) -> Result<Option<Vec<(String, Endpoin
     let Some(list) = file.get(key) else { return Ok(None) };
     let endpoints = list.parse_items(|item| {
         let (name, address) = item.split_once("://").ok_or(FORMAT_ERROR)?;
+        lookup::check_zone(address)?;
         Ok::<_, &str>((parse_listener_name(name)?, split_address(address).ok_or(FORMAT_ERROR)?))
     })?;
     for (name, _) in &endpoints {

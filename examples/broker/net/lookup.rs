@@ -57,6 +57,16 @@ pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
     Ok(addresses)
 }
 
+/// Refuses an IPv6 address whose zone is not a number, which the standard library cannot parse.
+pub(crate) fn check_zone(address: &str) -> Result<(), &'static str> {
+    match address.split_once('%').and_then(|(_, rest)| rest.split([']', ':']).next()) {
+        Some(zone) if zone.starts_with('+') || zone.parse::<u32>().is_err() => {
+            Err("the zone of an IPv6 address must be the number of its interface")
+        }
+        _ => Ok(()),
+    }
+}
+
 struct Resolver {
     lookups: Mutex<BTreeMap<String, Lookup>>,
     warned_at: Mutex<BTreeMap<String, Instant>>,

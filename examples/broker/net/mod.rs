@@ -3,8 +3,11 @@
 //! A request or response holds memory until its transfer ends, so each has a reservation in a
 //! [`MemoryPool`]. While other connections wait for that memory, slow peers are disconnected.
 
+pub(crate) mod accept;
 mod address_limits;
 mod admission;
+#[path = "../../kraft_server/bind.rs"]
+mod bind;
 mod bound_socket;
 mod connections;
 mod credentials;

@@ -89,6 +89,7 @@ impl SharePartitions {
     ) -> Arc<Self> {
         let (mut config, mut defaults) =
             (ShareManagerConfig::default(), SharePartitionConfig::default());
+        configs.read_into("fetch.max.bytes", &mut config.fetch_max_bytes);
         configs.read_into("group.share.max.share.sessions", &mut config.max_sessions);
         let prefix = &mut config.dead_letter_topic_prefix;
         configs.read_into("errors.deadletterqueue.topic.name.prefix", prefix);

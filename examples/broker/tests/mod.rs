@@ -9,6 +9,7 @@ mod disk;
 mod error_codes;
 mod failed_disk;
 pub(crate) mod fake_controller;
+mod fetch_results;
 mod full_disk;
 mod groups;
 mod half_close;

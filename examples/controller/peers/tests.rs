@@ -35,7 +35,7 @@ fn start(
     let (inputs, receiver) = mpsc::channel(16);
     let address = listener.local_addr().unwrap();
     let node = Node::start(&args, address, inputs.clone(), Watchdog::spawn()).unwrap();
-    tokio::spawn(server::run(listener, 100, inputs.clone()));
+    tokio::spawn(server::run(vec![listener], 100, inputs.clone()));
     let node = spawn_blocking(move || node.run(receiver));
     async move {
         inputs.send(Input::ShutDown).await.unwrap();

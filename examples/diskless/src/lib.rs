@@ -44,7 +44,7 @@ use memory::RequestBytes;
 use std::convert::Infallible;
 use std::error::Error;
 use std::io::{self, Write};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,6 +68,7 @@ struct Args {
     store: String,
     /// Listen address; port 0 picks a free port
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:9092")]
+    #[arg(value_parser = ip_and_port)]
     listen: SocketAddr,
     /// Address that clients are sent to [default: the listen address]
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
@@ -121,7 +122,15 @@ impl Args {
     }
 }
 
+fn ip_and_port(address: &str) -> Result<SocketAddr, &'static str> {
+    let zone = "expected IP:PORT; the zone of an IPv6 address must be the number of its interface";
+    address.parse().map_err(|_| if address.contains('%') { zone } else { "expected IP:PORT" })
+}
+
 fn host_and_port(address: &str) -> Result<(String, u16), &'static str> {
+    if address.contains("://") {
+        return Err("expected HOST:PORT without a scheme");
+    }
     let parts = address.rsplit_once(':').filter(|(host, _)| !host.is_empty());
     let parsed = parts.and_then(|(host, port)| Some((host.to_owned(), port.parse().ok()?)));
     parsed.ok_or("expected HOST:PORT")
@@ -246,6 +255,11 @@ async fn warn_of_slow_start() -> Infallible {
 async fn run(args: Args) -> Result<Infallible, Box<dyn Error>> {
     if args.listen.ip().is_unspecified() && args.advertised.is_none() {
         return Err(format!("clients cannot connect to {}: add --advertised", args.listen).into());
+    }
+    if let Some((host, _)) = &args.advertised
+        && host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
+    {
+        warn!("--advertised {host} is a wildcard, at which no other machine reaches this broker");
     }
     // Whatever can be refused comes before the takeover, which stops a running broker.
     let listener = TcpListener::bind(args.listen).await;

@@ -159,6 +159,9 @@ impl TestBroker {
     /// `advertised` host and port, such as a proxy's, or this machine's as a container sees it.
     /// The port 0 means a free one in `address`, and that same one in `advertised`.
     ///
+    /// A name is bound at only its first free address. For `localhost` that can be `::1`, which Java's
+    /// clients do not try, so pass an IP address, and call this once for each.
+    ///
     /// ```
     /// let mut broker = kafka_coordination_test_broker::TestBroker::start();
     /// let port = broker.add_listener("127.0.0.1:0", ("host.docker.internal", 0)).port();

@@ -70,7 +70,7 @@ impl Node {
             let (events, inbox) = mpsc::sync_channel(1);
             let resolver = Resolver::new(Box::new(lookup::look_up));
             let mut server = Server::new(host, clock, events.clone(), resolver);
-            thread::spawn(move || accept(&listener, (100, 0), events));
+            thread::spawn(move || accept(&[listener], (100, 0), events));
             loop {
                 server.turn(&inbox)?;
                 sender.send(disk.synced_end_offset()?)?;

@@ -43,7 +43,7 @@ fn run_voter(
     }));
     let (events, inbox) = mpsc::sync_channel(1);
     let mut server = Server::new(host, clock, events.clone(), resolver);
-    thread::spawn(move || accept(&listener, (100, 0), events));
+    thread::spawn(move || accept(&[listener], (100, 0), events));
     while !is_done.load(Ordering::Relaxed) {
         server.turn(&inbox)?;
     }

@@ -113,7 +113,7 @@ fn a_log_with_a_batch_of_8_mib_replicates() -> Result<()> {
     disk.sync_log()?;
     disk.store_synced_end_offset(batch.last_offset + 1)?;
     let mut leader = start(&disk, &address, events.clone())?;
-    thread::spawn(move || accept(&listener, (100, 0), events));
+    thread::spawn(move || accept(&[listener], (100, 0), events));
 
     let follower = thread::spawn(move || -> Result<()> {
         let mut disk = MemoryDisk::new(0);

@@ -40,6 +40,7 @@ async fn catch_up_times_out_when_no_metadata_arrives() {
     let result = timeout(Duration::from_secs(60), catch_up(&quorum, &config)).await;
     assert!(matches!(result, Ok(Err(MembershipError::Unreachable { .. }))), "{result:?}");
     assert!(format!("{result:?}").contains("the leader has sent no"), "{result:?}");
+    assert!(result.unwrap().unwrap_err().to_string().contains("the example controller"));
 }
 
 #[tokio::test]

@@ -167,6 +167,8 @@ impl TlsClient {
     }
 
     pub(super) async fn connect(&self, host: &str, socket: TcpStream) -> io::Result<Stream> {
+        // A certificate has an IPv6 address without its zone.
+        let host = host.split_once('%').map_or(host, |(address, _)| address);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let stream = self.connector.connect(name, socket).await.map_err(handshake_error)?;
         Ok(Stream::Tls(Box::new(stream.into())))

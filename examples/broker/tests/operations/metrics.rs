@@ -223,7 +223,7 @@ async fn a_scrape_has_each_series_once_and_each_metric_of_the_docs() {
     Client::connect(test_broker.address).await.unwrap().create("orders", 2).await.unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-    tokio::spawn(metrics::run(test_broker.broker, listener));
+    tokio::spawn(metrics::run(test_broker.broker, vec![listener]));
     stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").await.unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).await.unwrap();

@@ -51,8 +51,11 @@ async fn the_principal_is_the_mapped_subject_of_a_trusted_certificate() {
 async fn a_broker_verifies_the_chain_and_the_name_of_its_peer() {
     let (authority, other) = (Identity::new("ca", None), Identity::new("ca", None));
     let address = start(&member("SSL", &stores("server", &authority)).unwrap()).await.0[0];
+    // The certificate has no IPv6 address, so this stands for one with a zone.
+    crate::net::lookup::tests::supply("127.0.0.1%1", move || Ok(vec![address]));
     for (trusted, keys, host, error) in [
         (&authority, "", "127.0.0.1", ""),
+        (&authority, "", "127.0.0.1%1", ""),
         (&authority, "", "localhost", "subject alternative name"),
         (&authority, "ssl.endpoint.identification.algorithm=", "localhost", ""),
         (&other, "", "127.0.0.1", "Its CA is another of that name"),

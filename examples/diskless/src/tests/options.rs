@@ -1,4 +1,4 @@
-//! The options for transactions.
+//! The options for transactions and addresses.
 
 use crate::{Args, config};
 use clap::Parser;
@@ -34,5 +34,19 @@ fn values_out_of_range_are_refused() {
     ] {
         let kind = transactions(option).unwrap_err().kind();
         assert_eq!(kind, clap::error::ErrorKind::ValueValidation, "{option}");
+    }
+}
+
+#[test]
+fn an_address_with_a_scheme_or_with_a_named_zone_is_explained() {
+    for (option, explanation) in [
+        ("--advertised=PLAINTEXT://host:9092", "without a scheme"),
+        ("--listen=[fe80::1%eth0]:9092", "the number of its interface"),
+    ] {
+        let error = transactions(option).unwrap_err().to_string();
+        assert!(error.contains(explanation), "{error}");
+    }
+    for address in ["[::1]:9092", "::1:9092", "host:9092", "0.0.0.0:9092"] {
+        transactions(&format!("--advertised={address}")).unwrap();
     }
 }

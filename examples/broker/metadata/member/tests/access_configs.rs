@@ -53,7 +53,9 @@ impl Member {
             sockets.push(TcpListener::bind("127.0.0.1:0").await.unwrap());
         }
         let addresses = std::array::from_fn(|index| sockets[index].local_addr().unwrap());
-        tokio::spawn(Arc::clone(&self.broker).serve(sockets));
+        tokio::spawn(
+            Arc::clone(&self.broker).serve(sockets.into_iter().map(|it| vec![it]).collect()),
+        );
         addresses
     }
 }
