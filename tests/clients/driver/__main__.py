@@ -11,6 +11,7 @@ from contextlib import redirect_stdout
 from functools import partial
 from pathlib import Path
 
+import addresses
 import check
 import command_line
 import compatibility
@@ -220,6 +221,8 @@ def in_memory(run_scenario, commands, record, program):
     if JAVA in kinds and CONFLUENT in kinds:
         # Kafka fails its last step, so there it runs only if it is named.
         run_scenario("static-members", static_members.restarts, flags=SHORT_INTERVALS, by_default=is_example)
+    if is_example:
+        addresses.run_scenarios(run_scenario, kinds, program)
 
 
 def at_limits(run_scenario: Callable[..., None]) -> None:
