@@ -226,18 +226,11 @@ fn detach_header(mut header: RequestHeader) -> RequestHeader {
 }
 
 fn fetch_handler(broker: &Broker) -> FetchHandler<'_> {
-    let Broker { args, replicas, cache, network, stats, .. } = broker;
+    let Broker { args, replicas, cache, network, stats, fetch_max_bytes, .. } = broker;
     // Fault injection: each flag names the error code with which one fetch per client fails.
     let faults =
         SessionFaults { invalid_epoch: args.answer_71_once, id_not_found: args.answer_70_once };
-    FetchHandler {
-        replicas,
-        metadata: cache,
-        network,
-        stats,
-        faults,
-        max_bytes: broker.fetch_max_bytes,
-    }
+    FetchHandler { replicas, metadata: cache, network, stats, faults, max_bytes: *fetch_max_bytes }
 }
 
 fn produce_handler(broker: &Broker) -> ProduceHandler<'_> {

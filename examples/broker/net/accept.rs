@@ -10,11 +10,8 @@ use tokio::net::{TcpListener, TcpStream};
 pub(crate) async fn accept_any(sockets: &mut [TcpListener]) -> io::Result<(TcpStream, SocketAddr)> {
     sockets.rotate_left(1);
     poll_fn(|context| {
-        sockets
-            .iter()
-            .map(|it| it.poll_accept(context))
-            .find(Poll::is_ready)
-            .unwrap_or(Poll::Pending)
+        let mut polls = sockets.iter().map(|it| it.poll_accept(context));
+        polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
     })
     .await
 }
