@@ -138,6 +138,10 @@ impl Broker {
         let records = RecordBatch::read(batch)?;
         records.check_checksum()?;
         records.check_from_client()?;
+        // Consumers would take it for a marker. `push` rejects it only if it has a producer id.
+        if records.header().is_control {
+            return Err(Rejection::Respond(ErrorCode::InvalidRecord));
+        }
         // ]
         if !(0..PARTITIONS).contains(&index) {
             // [
@@ -484,6 +488,15 @@ mod tests {
         *damaged.iter_mut().nth_back(1).unwrap() ^= 1;
         assert_eq!(append(broker, 0, damaged), Err(Rejection::Respond(ErrorCode::CorruptMessage)));
         assert_eq!(append(broker, 0, batch(8, 0)), Ok(0));
+    }
+
+    #[test]
+    fn the_control_batch_of_a_client_is_not_stored() {
+        let header =
+            BatchHeader { is_control: true, ..BatchHeader::new(Timestamp::from_millis(1)) };
+        let batch = encode_records(header, [(&b"k"[..], None)]).unwrap();
+        let invalid = Rejection::Respond(ErrorCode::InvalidRecord);
+        assert_eq!(append(&mut Broker::default(), 0, batch), Err(invalid));
     }
 
     #[test]

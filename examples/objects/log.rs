@@ -133,10 +133,12 @@ impl Log {
         let header = RecordBatch::read(&batch).and_then(|batch| {
             batch.check_checksum()?;
             batch.check_from_client()?;
-            batch.producer_batch_at(base_offset)
+            Ok((batch.producer_batch_at(base_offset)?, batch.header().is_control))
         });
         let header = match header {
-            Ok(header) => header,
+            // Consumers would take it for a marker. `push` rejects it only if it has a producer id.
+            Ok((_, true)) => return Ok(Err(ErrorCode::InvalidRecord.code())),
+            Ok((header, false)) => header,
             Err(error) => return Ok(Err(error.code().code())),
         };
         if let Err(error) = self.producers.check_order(&header, now) {

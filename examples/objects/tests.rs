@@ -130,6 +130,15 @@ fn a_batch_with_a_wrong_checksum_is_not_stored() {
 }
 
 #[test]
+fn the_control_batch_of_a_client_is_not_stored() {
+    let directory = TempDirectory::new();
+    let header = BatchHeader { is_control: true, ..BatchHeader::new(Timestamp::from_millis(1)) };
+    let batch = encode_records(header, [(&b"k"[..], None)]).unwrap();
+    let response = Server::start(&directory).connect().produce(&batch);
+    assert_eq!(response, Some((ErrorCode::InvalidRecord.code(), -1)));
+}
+
+#[test]
 fn a_missing_partition_gives_an_error_or_closes_the_connection_of_an_idempotent_producer() {
     let directory = TempDirectory::new();
     let server = Server::start(&directory);

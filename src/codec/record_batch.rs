@@ -230,6 +230,8 @@ impl<'a> RecordBatch<'a> {
     /// Checks what Kafka requires of a client's batch, with or without a producer id: it starts at
     /// offset 0, and has as many records as offsets, at least one. O(1).
     ///
+    /// Kafka also rejects a client's [control batch](BatchHeader::is_control). The host must do that.
+    ///
     /// # Errors
     /// [`RecordBatchError::ClientBaseOffset`], [`RecordBatchError::ClientCount`].
     pub fn check_from_client(&self) -> Result<(), RecordBatchError> {

@@ -59,6 +59,10 @@ fn produce(
     let records = RecordBatch::read(bytes)?;
     records.check_checksum()?;
     records.check_from_client()?;
+    // Consumers would take it for a marker. `push` rejects it only if it has a producer id.
+    if records.header().is_control {
+        return Err(Failure::Respond(ErrorCode::InvalidRecord));
+    }
     let Some((log, states)) = partition else {
         // No state could keep the producer's next batch from overtaking this one.
         if records.header().producer_id >= 0 {

@@ -256,3 +256,13 @@ fn the_guides_host_stores_each_record_once_and_gets_no_warning() {
         );
     }
 }
+
+#[test]
+fn the_control_batch_of_a_client_is_not_stored() {
+    let mut disk = Disk::default();
+    let mut states = load(&disk, TODAY).unwrap();
+    let header = BatchHeader { is_control: true, ..BatchHeader::new(TODAY) };
+    let batch = encode_records(header, [(&b"key"[..], None)]).unwrap();
+    let result = produce(Some((&mut disk, &mut states)), &batch, TODAY);
+    assert!(matches!(result, Err(Failure::Respond(ErrorCode::InvalidRecord))));
+}
