@@ -15,6 +15,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from broker import Broker
+from diskless import wait
 from hosts import directory
 from in_process import TestBroker
 from kafka import KafkaNode, start_controller
@@ -103,7 +104,7 @@ def broker(path: Path, log: Path) -> Subject:
     return Subject(server.address, server.commands())
 
 
-def diskless(log: Path) -> Subject:
+def on_directory(log: Path) -> Subject:
     server = Server(program("diskless"), log, "--listen=127.0.0.1:{port}", "--store={data}")
     return Subject(server.address, server.commands(), STANDALONE)
 
@@ -117,8 +118,18 @@ def exactly_once(log: Path) -> Subject:
 
 def test_broker(log: Path) -> Subject:
     server = TestBroker(log)
-    words = {"--restart": "restart", "--fail-writes": "fail-storage", "--resume-writes": "restore-storage"}
-    return Subject(server.address, {option: partial(server.do, it) for option, it in words.items()}, STANDALONE)
+
+    def resume() -> None:
+        # The test broker takes a failure that no request has met for a mistake of its test.
+        wait("a request to the storage has failed", lambda: server.do("storage-failures") != ["0"])
+        server.do("restore-storage")
+
+    commands = {
+        "--restart": partial(server.do, "restart"),
+        "--fail-writes": partial(server.do, "fail-storage"),
+        "--resume-writes": resume,
+    }
+    return Subject(server.address, commands, STANDALONE)
 
 
 def memory(log: Path) -> Subject:
@@ -173,7 +184,7 @@ def run_scenarios(run_scenario: Callable[..., None], path: Path, turn: int | Non
     """`path` is that of the example broker."""
     starts = {
         "broker": partial(broker, path),
-        "diskless": diskless,
+        "diskless": on_directory,
         "exactly-once": exactly_once,
         "test-broker": test_broker,
         "memory": memory,

@@ -6,9 +6,9 @@ use super::fetches::{LONG_WAIT, require_before_timeout};
 use super::{Check, Need};
 use crate::client::{Fetch, Fetched, Log, Session};
 use crate::context::Context;
-use crate::error::{Blame, Error, Result, require, success};
+use crate::error::{Blame, Error, Result, name_of, require};
 use kafka_protocol::ResponseError::{
-    FetchSessionIdNotFound, InvalidFetchSessionEpoch, OffsetOutOfRange,
+    self, FetchSessionIdNotFound, InvalidFetchSessionEpoch, OffsetOutOfRange,
 };
 use kafka_protocol::messages::ApiKey;
 use std::time::Instant;
@@ -163,32 +163,50 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         name: "fetch-session-wrong-epoch",
         needs: SESSIONS,
-        sent: "an incremental fetch with a wrong epoch, which may wait for 20 s",
-        expected: "INVALID_FETCH_SESSION_EPOCH (71) at once",
+        sent: "an incremental fetch with a wrong epoch",
+        expected: "INVALID_FETCH_SESSION_EPOCH (71)",
         harm: "After a lost request, a consumer and its broker disagree on what it fetches",
-        repair: "steps 5 and 6",
+        repair: "step 6",
         run: |context| {
             let log = Log::new(context)?;
             context.retry(|| {
                 let (mut session, _) = Session::open(&log, &from_start(&log))?;
                 session.epoch += 5;
-                require_session_error(&mut session, &log)
+                require_session_error(&session.try_fetch(&from_start(&log))?)
             })
         },
     },
     Check {
         name: "fetch-session-closed",
         needs: SESSIONS,
-        sent: "an incremental fetch of a session that was closed, which may wait for 20 s",
-        expected: "FETCH_SESSION_ID_NOT_FOUND (70) at once",
+        sent: "an incremental fetch of a session that was closed",
+        expected: "FETCH_SESSION_ID_NOT_FOUND (70)",
         harm: "After an eviction or a restart, a consumer stalls",
-        repair: "steps 5 and 6",
+        repair: "step 6",
         run: |context| {
             let log = Log::new(context)?;
             context.retry(|| {
                 let (mut session, _) = Session::open(&log, &from_start(&log))?;
                 session.close()?;
-                require_session_error(&mut session, &log)
+                require_session_error(&session.try_fetch(&from_start(&log))?)
+            })
+        },
+    },
+    Check {
+        name: "fetch-session-error-at-once",
+        needs: SESSIONS,
+        sent: "an incremental fetch with a wrong epoch, which may wait for 20 s",
+        expected: "its error at once",
+        harm: "After each error, a consumer gets its next records late",
+        repair: "step 5",
+        run: |context| {
+            let log = Log::new(context)?;
+            context.retry(|| {
+                let (mut session, _) = Session::open(&log, &from_start(&log))?;
+                session.epoch += 5;
+                let start = Instant::now();
+                session.try_fetch(&Fetch { max_wait: LONG_WAIT, ..from_start(&log) })?;
+                require_before_timeout(start)
             })
         },
     },
@@ -332,12 +350,9 @@ fn read_backlog(context: &Context, logs: &[Log<'_>; 2]) -> Result {
 }
 
 /// Clients treat the two errors alike: they open a new session.
-fn require_session_error(session: &mut Session<'_>, log: &Log<'_>) -> Result {
-    let start = Instant::now();
-    let code = session.try_fetch(&Fetch { max_wait: LONG_WAIT, ..from_start(log) })?.error_code;
-    if ![FetchSessionIdNotFound, InvalidFetchSessionEpoch].iter().any(|it| it.code() == code) {
-        success("Fetch", code).blamed()?;
-        return require(false, "no error");
+fn require_session_error(fetched: &Fetched) -> Result {
+    match ResponseError::try_from_code(fetched.error_code) {
+        Some(FetchSessionIdNotFound | InvalidFetchSessionEpoch) => Ok(()),
+        error => require(false, error.map_or_else(|| "no error".into(), name_of)),
     }
-    require_before_timeout(start)
 }

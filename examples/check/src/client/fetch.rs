@@ -212,7 +212,7 @@ impl<'a> Session<'a> {
         let fetched = self.try_fetch(fetch)?.successful()?;
         self.id = fetched.session_id;
         if self.id == 0 {
-            return Err(Error::Skipped("the broker opens no fetch session".into()));
+            return Err(Error::Skipped("the broker opens no session, which `fetch` adds".into()));
         }
         Ok(fetched)
     }

@@ -7,6 +7,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 use std::process::{self, Command, Stdio};
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 /// Runs the program with commands that act on the broker. Each prints its name, and awaits its end.
@@ -54,7 +55,14 @@ fn execute(Proxy { broker, commands, has_hooks, .. }: &Proxy, command: &str) {
         // A hook stands in for the failed storage, so no write would reach the broker's.
         _ if *has_hooks => commands.writes_fail.store(command == "fail-writes", Ordering::SeqCst),
         "fail-writes" => broker.fail_storage(),
-        _ => broker.restore_storage(),
+        _ => {
+            // The test broker takes a failure that no request has met for a mistake of its test.
+            let deadline = Instant::now() + Duration::from_secs(60);
+            while broker.storage_failure_count() == 0 && Instant::now() < deadline {
+                thread::sleep(Duration::from_millis(50));
+            }
+            broker.restore_storage();
+        }
     }
 }
 

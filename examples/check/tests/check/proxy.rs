@@ -1,16 +1,19 @@
 //! The test broker behind a proxy, whose hooks change its behaviour.
 
 use kafka_coordination::wire::bytes::{Buf, Bytes, BytesMut};
-use kafka_coordination::wire::kafka_protocol::messages::{RequestHeader, ResponseHeader};
+use kafka_coordination::wire::kafka_protocol::messages::{
+    ApiVersionsRequest, RequestHeader, ResponseHeader,
+};
 use kafka_coordination::wire::kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Request,
 };
 use kafka_coordination_test_broker::TestBroker;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread;
+use std::sync::mpsc::{self, Receiver};
+use std::sync::{Arc, Mutex};
+use std::thread::{self, JoinHandle};
 
 /// Turns the frame of a request into that of its response. `None` closes the connection.
 type Handler = dyn Fn(&mut Call<'_>, Bytes) -> Option<Bytes> + Send + Sync;
@@ -18,6 +21,8 @@ type Handler = dyn Fn(&mut Call<'_>, Bytes) -> Option<Bytes> + Send + Sync;
 pub(crate) struct Hook {
     /// The API whose requests it handles, or `None` for all.
     key: Option<i16>,
+    /// The proxy lists no later version of that API, since its `kafka-protocol` may lack those.
+    newest: i16,
     handler: Box<Handler>,
 }
 
@@ -26,13 +31,13 @@ impl Hook {
         key: Option<i16>,
         handler: impl Fn(&mut Call<'_>, Bytes) -> Option<Bytes> + Send + Sync + 'static,
     ) -> Self {
-        Self { key, handler: Box::new(handler) }
+        Self { key, newest: i16::MAX, handler: Box::new(handler) }
     }
 
     pub(crate) fn on<R: Request>(
         handler: impl Fn(&mut Call<'_>, R) -> Option<R::Response> + Send + Sync + 'static,
     ) -> Self {
-        Self::on_frames(Some(R::KEY), move |call, mut frame| {
+        let hook = Self::on_frames(Some(R::KEY), move |call, mut frame| {
             let version = call.version;
             let header = RequestHeader::decode(&mut frame, R::header_version(version)).unwrap();
             let response = handler(call, R::decode(&mut frame, version).unwrap())?;
@@ -41,7 +46,8 @@ impl Hook {
             header.encode(&mut frame, R::Response::header_version(version)).unwrap();
             response.encode(&mut frame, version).unwrap();
             Some(frame.freeze())
-        })
+        });
+        Self { newest: R::VERSIONS.max, ..hook }
     }
 
     pub(crate) fn before<R: Request>(
@@ -118,6 +124,7 @@ pub(crate) struct Proxy {
     pub(crate) broker: TestBroker,
     pub(crate) commands: Arc<Commands>,
     pub(crate) has_hooks: bool,
+    connections: Mutex<Receiver<JoinHandle<Option<()>>>>,
 }
 
 impl Proxy {
@@ -126,16 +133,40 @@ impl Proxy {
         let address = listener.local_addr().unwrap();
         let mut broker = TestBroker::start();
         let behind = broker.add_listener("127.0.0.1:0", ("127.0.0.1", address.port()));
-        let (hooks, commands) = (hooks.into(), Arc::default());
+        let (mut hooks, commands): (Vec<Hook>, _) = (hooks.into(), Arc::default());
         let has_hooks = !hooks.is_empty();
+        let limits: Vec<_> = hooks.iter().map(|hook| (hook.key, hook.newest)).collect();
+        hooks.push(Hook::after(move |_, _: &ApiVersionsRequest, response| {
+            for api in &mut response.api_keys {
+                let newest = limits.iter().filter(|it| it.0 == Some(api.api_key)).map(|it| it.1);
+                api.max_version = newest.fold(api.max_version, i16::min);
+            }
+        }));
         let shared = Arc::new((hooks, Arc::clone(&commands)));
+        let (sender, connections) = mpsc::channel();
         thread::spawn(move || {
             for client in listener.incoming() {
                 let shared = Arc::clone(&shared);
-                thread::spawn(move || serve(client.unwrap(), behind, &shared.0, &shared.1));
+                let serve = move || serve(client.unwrap(), behind, &shared.0, &shared.1);
+                _ = sender.send(thread::spawn(serve));
             }
         });
-        Self { address: address.to_string(), broker, commands, has_hooks }
+        Self {
+            address: address.to_string(),
+            broker,
+            commands,
+            has_hooks,
+            connections: connections.into(),
+        }
+    }
+}
+
+impl Drop for Proxy {
+    /// A hook that panics only closes its connection, which the program may take for the mistake.
+    fn drop(&mut self) {
+        let ended = self.connections.get_mut().unwrap().try_iter().filter(JoinHandle::is_finished);
+        let panics = ended.filter_map(|connection| connection.join().err()).count();
+        assert!(panics == 0 || thread::panicking(), "a hook has panicked");
     }
 }
 

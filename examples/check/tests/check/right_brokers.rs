@@ -121,7 +121,7 @@ fn a_check_is_skipped_with_the_reason_and_never_counts_as_passed() {
     });
     let proxy = Proxy::start([no_sessions, no_groups]);
     let reasons = [
-        ("fetch-session-idle", "the broker opens no fetch session"),
+        ("fetch-session-idle", "the broker opens no session"),
         ("fetch-unknown-topic-id", "it needs Fetch 13 to 18, and the broker has 4 to 12"),
         ("group-join", "the broker has no JoinGroup"),
         ("producer-late-topic", "it needs --strict, since in Kafka a second batch overtakes"),

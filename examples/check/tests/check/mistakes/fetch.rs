@@ -27,7 +27,7 @@ pub(super) fn cases() -> Vec<Case> {
     });
     let no_wait = Hook::before(|_, it: &mut FetchRequest| it.max_wait_ms = 0);
     let never_forgets = Hook::before(|_, it: &mut FetchRequest| it.forgotten_topics_data.clear());
-    let no_error = Hook::after(|_, _: &FetchRequest, response| response.error_code = 0);
+    let no_error = || Hook::after(|_, _: &FetchRequest, response| response.error_code = 0);
     let no_new_errors = keeps(|request, it| request.session_epoch <= 0 || it.error_code == 0);
     let no_full_response = keeps(|request, _| request.session_id == 0 || request.session_epoch > 0);
     let only_records = keeps(|request, it| request.session_epoch <= 0 || has_records(it));
@@ -44,8 +44,9 @@ pub(super) fn cases() -> Vec<Case> {
         ("fetch-session-backlog", without_record_sizes(), "responses without that record"),
         ("fetch-session-byte-limit", keeps(is_listed), "without the remaining batches"),
         ("fetch-session-new-error", no_new_errors, "no error"),
-        ("fetch-session-wrong-epoch", no_error, "no error"),
-        ("fetch-session-closed", waits_to_the_end(), late),
+        ("fetch-session-wrong-epoch", no_error(), "no error"),
+        ("fetch-session-closed", no_error(), "no error"),
+        ("fetch-session-error-at-once", waits_to_the_end(), late),
         ("fetch-session-reopened", no_full_response, "a response without it"),
         ("fetch-session-idle", includes_all(), "in each of 5 responses"),
         ("fetch-session-high-watermark", only_records, "5 responses without it"),
