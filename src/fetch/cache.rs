@@ -115,7 +115,7 @@ impl FetchCache {
     ///   uses topic ids and the session uses topic names, or the reverse.
     ///
     /// `names` must not change during the call. It is queried once for each topic, and only from
-    /// version 13 on; a host without topic ids passes `&()`.
+    /// version 13 on; a host that has no topic ids, or needs no names, passes `&()`.
     ///
     /// Amortised O(partitions in the request) plus O(unresolved topics in the session), or O(topics
     /// of the session) if the request closes it.

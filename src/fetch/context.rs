@@ -205,7 +205,7 @@ pub struct FetchPartition<'a> {
     /// The topic id; zero if the request uses topic names.
     pub topic_id: TopicId,
     /// The topic name. `None` if the metadata has not known the id yet: the partition then fails with
-    /// `UNKNOWN_TOPIC_ID` (100).
+    /// `UNKNOWN_TOPIC_ID` (100), unless the host finds its logs by topic id.
     ///
     /// A session keeps the name after the topic is deleted, when a new topic may take it. So if the
     /// log of that name has another id than a `topic_id` that is not zero, the partition fails with

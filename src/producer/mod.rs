@@ -372,6 +372,7 @@
 //! Hosts that do not keep producers in memory use only the validation: [`judge()`] validates one
 //! batch against one [`ProducerEntry`]. `examples/sql_rows.rs` does this with rows of an SQL
 //! database. It remembers no refusal, so such a host closes the connection after a failed write.
+//! Its guide is `docs/shared-storage.md`.
 //!
 //! # Storage that assigns offsets
 //!
