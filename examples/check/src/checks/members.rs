@@ -64,13 +64,15 @@ pub(super) const CHECKS: &[Check] = &[
             let (group, topic) = (Group::new(context), Topic::new(context)?.with_id()?);
             let mut consumer = ConsumerMember::join(&group, &Subscription::Topic(&topic.name))?;
             consumer.await_assignment(&topic.partition(0))?;
+            let alone = consumer.committer().epoch;
             let mut classic = ClassicMember::new(&group, &topic);
             context.retry(|| {
                 consumer.heartbeat()?;
                 classic.poll()?;
-                // Until the epochs are equal, the classic member has a rebalance ahead anyway.
-                let is_settled = classic.state.committer.epoch == consumer.committer().epoch;
-                is_settled.then_some(()).ok_or_else(|| Error::Retriable("two epochs".into()))
+                // Until both have the group's new epoch, the classic member must rejoin anyway.
+                let epoch = consumer.committer().epoch;
+                let is_settled = epoch > alone && classic.state.committer.epoch == epoch;
+                is_settled.then_some(()).ok_or_else(|| Error::Retriable("an old epoch".into()))
             })?;
             let generation = classic.state.committer.epoch;
             consumer.leave()?;

@@ -36,9 +36,10 @@ pub(super) fn cases() -> Vec<Case> {
     let ignores_configs = Hook::after(|_, _: &IncrementalAlterConfigsRequest, response| {
         response.responses[0].error_code = 0;
     });
+    let while_writes_fail = |call: &Call<'_>| call.writes_fail();
     let never_loaded = commits_get(|_| true, ErrorCode::CoordinatorLoadInProgress);
-    let fatal_error = commits_get(|it| it.writes_fail(), ErrorCode::UnknownServerError);
-    let no_error = commits_get(|it| it.writes_fail(), ErrorCode::None);
+    let fatal_error = commits_get(while_writes_fail, ErrorCode::UnknownServerError);
+    let no_error = commits_get(while_writes_fail, ErrorCode::None);
     vec![
         ("group-join", no_timer, "no response to JoinGroup"),
         ("group-join", no_assignment, "another assignment"),
