@@ -26,6 +26,9 @@ public final class Comparison {
     /** An operation, with its JMH benchmark and the crate's bench and case. # stands for the size. */
     private record Operation(String name, String kafka, String bench, String crate, int... sizes) {}
 
+    /** Ends the name of an operation whose ratio would only reflect the chosen size. */
+    private static final String CONSTANT_COST = ", O(1)";
+
     private record Table(String title, Operation... operations) {}
 
     /** Times in nanoseconds. */
@@ -59,7 +62,7 @@ public final class Comparison {
             new Operation("# producers from a snapshot",
                 "ProducerStates.fromSnapshot", "producer", "snapshot/from bytes/#", 100_000)),
         new Table("`kraft`",
-            new Operation("one voter more than #",
+            new Operation("add a voter to a set of #",
                 "Voters.add", "kraft", "voters/add/#", 3),
             new Operation("# voters to the bytes of a record",
                 "Voters.toBytes", "kraft", "voters/to bytes/#", 3),
@@ -178,8 +181,9 @@ public final class Comparison {
             System.err.printf(Locale.ROOT, "%s, round %d of %d: Kafka %.1f ns, crate %.1f ns, ratio %.2f%n",
                 name, rounds.size(), roundCount, round.kafka, round.crate, round.overCrate());
         }
-        return String.format("| %s | %s | %s | %s× |", name, time(median(rounds, Round::kafka)),
-            time(median(rounds, Round::crate)), digits(median(rounds, Round::overCrate)));
+        String ratio = name.endsWith(CONSTANT_COST) ? "O(1)" : digits(median(rounds, Round::overCrate)) + "×";
+        return String.format("| %s | %s | %s | %s |", name.replace(CONSTANT_COST, ""),
+            time(median(rounds, Round::kafka)), time(median(rounds, Round::crate)), ratio);
     }
 
     /** Returns the median of several JMH iterations after a warm-up, in a forked JVM. */
