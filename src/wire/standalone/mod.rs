@@ -139,9 +139,8 @@
 //! by time and lookups by time read them first. [`Import`] converts logs in Kafka's format.
 //!
 //! No response depends on a write that is not stored, whatever `acks` is. A `Create` that arrives after its
-//! object's deletion leaves it behind. The index takes about 100 bytes of memory for each batch that
-//! retention keeps, and about 150 more for each write that has one. A gap that compaction leaves takes
-//! about 50. A partition takes 1.25 kB while it is empty, and 2.4 kB with one batch and its producer.
+//! object's deletion leaves it behind. The index takes memory for each batch that retention keeps, for each
+//! write that has one, and for each gap that compaction leaves. A partition takes some also while it is empty.
 //!
 //! A checkpoint is taken once the journal has grown by three times its size, so under load it adds a third
 //! to what is written. A quiet broker writes more: it takes one after 4,096 small writes, or one write for
@@ -188,7 +187,7 @@
 //! is tried again after ten minutes.
 //!
 //! If all topics have one retention, copies usually add less than a tenth to the bytes written. They add up to
-//! 15% if only between a ninth and a third of each write stays live, as beside frequent offset commits.
+//! a sixth if only between a ninth and a third of each write stays live, as beside frequent offset commits.
 //!
 //! 0.1.3 stored no sizes, so a write in its index counts only up to its last batch there. It can seem mostly
 //! live, and then keeps its dead bytes.
@@ -212,8 +211,8 @@
 //! ten minutes, until it is intact or deleted. A batch that the cleaner refuses, as for a record above 128 MiB,
 //! stops the rounds of its partition for a day, or until it is deleted.
 //!
-//! Each transaction leaves its marker for `delete.retention.ms`, which is a day by default. With the gap before
-//! it, a marker takes about 150 bytes of memory.
+//! Each transaction leaves its marker for `delete.retention.ms`, which is a day by default. The marker and the
+//! gap before it take memory for that long.
 //!
 //! # Takeovers
 //!

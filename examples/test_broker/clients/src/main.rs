@@ -1,4 +1,4 @@
-//! Prints the README's table: the checks and times of the test broker and of librdkafka's mock cluster.
+//! Prints the README's table of the test broker and librdkafka's mock cluster, and adds rows of times.
 //! The reason for each failed check goes to the standard error.
 
 use kafka_coordination_test_broker::TestBroker;
