@@ -1,5 +1,5 @@
 //! Arbitrary bytes for the parsers of the example broker: properties, JAAS entries, mapping rules,
-//! subjects of certificates, and SASL messages.
+//! subjects of certificates, and SASL messages. Accepted input survives a round trip.
 #![no_main]
 
 #[path = "../../examples/broker/tests/security/parsers/checks.rs"]

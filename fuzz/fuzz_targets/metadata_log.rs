@@ -1,5 +1,6 @@
 //! Arbitrary bytes as records, batches and snapshots of the metadata log: decoding does not panic
 //! and takes bounded memory, an error changes nothing, and a decoded record survives a round trip.
+//! An image loads from its own snapshot.
 #![no_main]
 
 #[path = "../../tests/support/metadata_log.rs"]

@@ -6,7 +6,7 @@ from collections import namedtuple
 # A command, with its input and output. The line prefixes of a transcript:
 #   $ TOOL ARGUMENT ...      one of Kafka's tools; the broker's address is added
 #   % client COMMAND ...     what the Java client does meanwhile
-#   % member COMMAND ...     what a group member of the Java client does
+#   % member COMMAND ...     what a member of the Java client does, in the group that is named like the file
 #   < LINE                   what the tool reads, from standard input or from the file that it is given as FILE
 # The lines up to the next command are the tool's output. Lines that begin with # are comments.
 Step = namedtuple("Step", "mark command input output comment")

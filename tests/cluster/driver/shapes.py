@@ -1,4 +1,13 @@
-"""One broker starts on each `server.properties` of `../shapes` in turn. `../README.md` describes those files."""
+"""One broker starts on each `server.properties` of `../shapes` in turn. `../README.md` says where they are from.
+
+The driver fills in each `{{NAME}}`, and reads these comments, which may be repeated:
+
+#> client: PORT PROTOCOL CREDENTIAL...   This client writes and reads. A credential is a SASL mechanism or a PEM file.
+#> refused: PATTERN                      The broker exits with 2, and its output matches.
+#> environment: NAME=VALUE               The broker gets this variable.
+#> override: KEY=VALUE                   The broker gets this `--override`.
+#> newline: CRLF                         The file is saved as on Windows.
+"""
 
 import re
 import secrets

@@ -1,4 +1,13 @@
-// Executes the driver's commands with Apache Kafka's Admin client. The commands are described in ../README.md.
+// Executes the driver's commands with Apache Kafka's Admin client.
+// It reads one command a line and prints `done`, or `failed EXCEPTION MESSAGE`:
+//
+//   describe                              prints `quorum LEADER EPOCH HIGH-WATERMARK`, and a line for each replica:
+//                                         `voter` or `observer`, ID DIRECTORY END-OFFSET LAST-FETCH
+//   add ID DIRECTORY ENDPOINT [CLUSTER]   with the endpoint as LISTENER://HOST:PORT, or - for none
+//   remove ID DIRECTORY [CLUSTER]
+//   register ID ENDPOINT                  tells the leader that this node supports dynamic voters
+//   write RECORDS BYTES TEXT              sets configurations, each of which is a record of the metadata log
+//   quit
 
 import java.io.BufferedReader;
 import java.io.DataInputStream;
