@@ -43,6 +43,7 @@ mod import;
 mod limits;
 mod logins;
 mod lookups;
+mod memory;
 mod merges;
 mod mutations;
 mod order;

@@ -1,0 +1,80 @@
+//! The memory that the broker keeps for what it stores. `docs/diskless.md` has these bounds.
+//!
+//! They have some room, since the sizes of types depend on the compiler and the features.
+
+use crate::client::{PRODUCE, batch, produced};
+use crate::compaction::{compacting_config, keyed, read_from};
+use crate::copies::{CHECK_INTERVAL_MS, produce_all};
+use crate::host::{Host, config};
+use allocation_counter::measure;
+
+/// Collections double their size, so the count decides how much of that they waste.
+const COUNTS: [i32; 3] = [300, 400, 520];
+
+/// Checks the bytes that each of many things adds to what a broker frees when it is dropped.
+#[track_caller]
+fn assert_bytes_of_each(limit: i64, host_with: impl Fn(i32) -> Host) {
+    let bytes = |count| {
+        let Host { broker, store: _kept, .. } = host_with(count);
+        -measure(|| drop(broker)).bytes_current
+    };
+    let base = bytes(1);
+    let each = COUNTS.map(|count| (bytes(count + 1) - base) / i64::from(count));
+    println!("bytes of each: {each:?}");
+    assert!(each.iter().all(|it| (limit / 4..=limit).contains(it)), "{each:?}");
+}
+
+fn with_partitions(count: i32) -> Host {
+    let mut host = Host::new(config());
+    host.add_topic("orders", count, &[]);
+    host
+}
+
+#[test]
+fn an_empty_partition_takes_at_most_its_bytes() {
+    assert_bytes_of_each(1_500, with_partitions);
+}
+
+#[test]
+fn a_partition_with_a_batch_and_its_producer_takes_at_most_its_bytes() {
+    assert_bytes_of_each(3_300, |count| {
+        let mut host = with_partitions(count);
+        let producer = host.start_producer(None);
+        let batches = (0..count).map(|index| ("orders", index, producer.batch(0, &["value"])));
+        let response = host.request(PRODUCE, produce_all(batches));
+        assert_eq!(produced(&response), Ok(0));
+        host
+    });
+}
+
+#[test]
+fn a_batch_with_a_put_of_its_own_takes_at_most_its_bytes() {
+    assert_bytes_of_each(350, |count| {
+        let mut host = with_partitions(1);
+        for offset in 0..count {
+            assert_eq!(host.produce("orders", 0, batch(&["value"])), Ok(offset.into()));
+        }
+        host
+    });
+}
+
+#[test]
+fn a_compacted_transaction_takes_at_most_its_bytes() {
+    assert_bytes_of_each(250, |count| {
+        let mut config = compacting_config();
+        config.checkpoint_writes = 64;
+        let mut host = Host::new(config);
+        host.add_topic("orders", 1, &[("cleanup.policy", "compact"), ("segment.ms", "1")]);
+        let mut producer = host.start_producer(Some("counter"));
+        for _ in 0..count {
+            let mut request = producer.produce("orders", 0, 0, "");
+            request.topic_data[0].partition_data[0].records =
+                Some(keyed(producer.header(0), &["key=value"]));
+            produced(&host.request(PRODUCE, request)).unwrap();
+            host.end_transaction(&mut producer, true);
+        }
+        (0..10).for_each(|_| host.advance(CHECK_INTERVAL_MS));
+        assert_eq!(read_from(&mut host, 0).unwrap().len(), 1);
+        host
+    });
+}
