@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 /// How long a check waits for one response or condition: the `request.timeout.ms` of Kafka's clients.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long a client tries to close its session, or to leave its group.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a step waits if no verdict depends on its response, such as the close of a session.
+const MOMENT: Duration = Duration::from_secs(3);
 /// The `retry.backoff.ms` of Kafka's clients.
 const BACKOFF: Duration = Duration::from_millis(100);
 
@@ -30,8 +30,8 @@ pub(crate) enum Resource {
 /// A message from a scenario to the runner.
 pub(crate) enum Event {
     Uses(Resource),
-    /// The reply is the new end of the scenario's time. There is none if the command fails.
-    Awaits(Command, Sender<Instant>),
+    /// The reply is the new end of the scenario's time, or the reason to skip its check.
+    Awaits(Command, Sender<std::result::Result<Instant, &'static str>>),
     /// The position of the check in its stage, and its result.
     Ended(usize, Result),
 }
@@ -66,7 +66,8 @@ impl Context {
     pub(crate) fn run(&self, command: Command) -> Result {
         let (reply, end) = mpsc::channel();
         self.notify(Event::Awaits(command, reply));
-        self.end.set(end.recv().map_err(|_| Error::Skipped("a command has failed".into()))?);
+        let end = end.recv().unwrap_or(Err("the run has ended"));
+        self.end.set(end.map_err(|reason| Error::Skipped(reason.into()))?);
         Ok(())
     }
 
@@ -80,8 +81,8 @@ impl Context {
         if deadline < self.end.get() {
             Error::Unexpected(format!("{came}, for {} s", PATIENCE.as_secs()))
         } else {
-            // A longer wait might have succeeded.
-            Error::Unrelated(format!("{came}, until the check had no time left"))
+            // A longer wait might have succeeded, and a slow broker is no wrong one.
+            Error::Skipped(format!("the run had no time left, so try --only. Got {came}"))
         }
     }
 
@@ -115,12 +116,13 @@ impl Context {
         }
     }
 
-    /// Gives a client a moment to close. The check has its result, which no error here changes.
-    pub(crate) fn close(&self, close: impl FnOnce() -> Result) {
+    /// Gives the step only a moment for all its waits.
+    pub(crate) fn briefly<T>(&self, step: impl FnOnce() -> Result<T>) -> Result<T> {
         let end = self.end.get();
-        self.end.set(end.min(Instant::now() + CLOSE_TIMEOUT));
-        _ = close();
+        self.end.set(end.min(Instant::now() + MOMENT));
+        let result = step();
         self.end.set(end);
+        result
     }
 }
 

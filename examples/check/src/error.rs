@@ -14,10 +14,22 @@ pub(crate) enum Error {
     Retriable(String),
     /// A client fails or stalls. Until a scenario calls [`Blame::blamed`], this is a failed set-up.
     Unexpected(String),
-    /// No guide explains it: a response cannot be decoded, or the run has no time left.
-    Unrelated(String),
+    /// No guide explains it: a response cannot be decoded, or has a value that no request can carry.
+    Undecodable(String),
+    /// The broker no longer takes connections.
+    Gone(String),
     /// The broker has the mistake that the check looks for.
     Mistake(String),
+}
+
+impl Error {
+    /// Makes a mistake that another check looks for a failed set-up of this one.
+    pub(crate) fn in_set_up(self) -> Self {
+        match self {
+            Self::Mistake(came) => Self::Unexpected(came),
+            other => other,
+        }
+    }
 }
 
 impl Display for Error {
@@ -25,7 +37,8 @@ impl Display for Error {
         let (Self::Skipped(text)
         | Self::Retriable(text)
         | Self::Unexpected(text)
-        | Self::Unrelated(text)
+        | Self::Undecodable(text)
+        | Self::Gone(text)
         | Self::Mistake(text)) = self;
         formatter.write_str(text)
     }

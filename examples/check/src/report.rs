@@ -46,7 +46,11 @@ impl Report {
                 self.failed += 1;
                 print(&format!("FAIL  {name}: Its set-up has failed. Got {}.", escaped(came)));
             }
-            Err(Error::Unrelated(came)) => {
+            Err(Error::Gone(came)) => {
+                self.failed += 1;
+                print(&format!("FAIL  {name}: The broker has stopped. Got {}.", escaped(came)));
+            }
+            Err(Error::Undecodable(came)) => {
                 self.failed += 1;
                 print(&format!("FAIL  {name}: It could not go on. Got {}.", escaped(came)));
             }

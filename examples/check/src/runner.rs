@@ -16,6 +16,7 @@ use std::{io, thread};
 
 /// The longest run, without the time of its commands.
 const RUN_TIMEOUT: Duration = Duration::from_secs(175);
+const FAILED_COMMAND: &str = "a command has failed";
 
 pub(crate) fn run(address: &str, checks: &[&'static Check], options: &Options) -> ExitCode {
     let (sender, events) = mpsc::channel();
@@ -29,6 +30,7 @@ pub(crate) fn run(address: &str, checks: &[&'static Check], options: &Options) -
         resources: Vec::new(),
         writes_fail: false,
         failed_command: None,
+        is_broker_gone: false,
         report: Report::default(),
     };
     let versions = match Connection::open(&runner.context("", runner.end), address) {
@@ -55,6 +57,7 @@ struct Runner<'a> {
     resources: Vec<Resource>,
     writes_fail: bool,
     failed_command: Option<String>,
+    is_broker_gone: bool,
     report: Report,
 }
 
@@ -71,7 +74,10 @@ impl Runner<'_> {
 
     fn applies(&self, check: &Check, versions: &Versions) -> Result {
         if self.failed_command.is_some() {
-            return Err(Error::Skipped("a command has failed".into()));
+            return Err(Error::Skipped(FAILED_COMMAND.into()));
+        }
+        if self.is_broker_gone {
+            return Err(Error::Skipped("the broker is gone".into()));
         }
         for &need in check.needs {
             if let Need::Api(key, oldest) = need {
@@ -89,7 +95,7 @@ impl Runner<'_> {
             let applies = self.applies(check, versions);
             let context = self.context(check.name, end);
             thread::spawn(move || {
-                let result = applies.and_then(|()| (check.run)(&context));
+                let result = applies.and_then(|()| run_check(check, &context));
                 context.notify(Event::Ended(position, result));
             });
         }
@@ -107,15 +113,15 @@ impl Runner<'_> {
                 }
                 Event::Ended(position, result) => {
                     running -= 1;
+                    self.is_broker_gone |= matches!(result, Err(Error::Gone(_)));
                     if let Some(check) = stage.get(position) {
                         self.report.add(check, &result);
                     }
                 }
             }
             if let Some(command) = awaited.take_if(|_| waiting.len() == running) {
-                self.run_command(command);
-                let end = self.end_of_step();
-                for reply in waiting.drain(..).filter(|_| self.failed_command.is_none()) {
+                let end = self.run_for_checks(command).map(|()| self.end_of_step());
+                for reply in waiting.drain(..) {
                     _ = reply.send(end);
                 }
             }
@@ -126,6 +132,24 @@ impl Runner<'_> {
         }
     }
 
+    /// Fails with the reason for which the checks that wait for the command are skipped.
+    fn run_for_checks(&mut self, command: Command) -> std::result::Result<(), &'static str> {
+        let context = self.context("", self.end);
+        let mut witness = match command {
+            Command::Restart => context.briefly(|| Connection::open(&context, self.address)).ok(),
+            Command::FailWrites | Command::ResumeWrites => None,
+        };
+        self.run_command(command);
+        if self.failed_command.is_some() {
+            return Err(FAILED_COMMAND);
+        }
+        // Without a restart, a broker that stores nothing would pass.
+        if witness.as_mut().is_some_and(|it| context.briefly(|| it.negotiate()).is_ok()) {
+            return Err("--restart has left a connection to the broker open");
+        }
+        Ok(())
+    }
+
     fn run_command(&mut self, command: Command) {
         let (option, line) = match command {
             Command::Restart => ("--restart", &self.options.restart),
@@ -133,6 +157,8 @@ impl Runner<'_> {
             Command::ResumeWrites => ("--resume-writes", &self.options.resume_writes),
         };
         self.writes_fail = matches!(command, Command::FailWrites);
+        // A broker that has stopped at a failed write may run again.
+        self.is_broker_gone = false;
         let start = Instant::now();
         let problem = match line.as_deref().map(shell) {
             Some(Ok(status)) if status.success() => None,
@@ -147,13 +173,26 @@ impl Runner<'_> {
     fn clean_up(&self) {
         let context = self.context("", self.end);
         let remove = || client::remove(&context, &self.resources);
-        // After a failed command the broker may be down, and retries would only delay the error.
-        let result = if self.failed_command.is_some() { remove() } else { context.retry(remove) };
+        // Retries would only delay the result. After a failed command too, the broker may be down.
+        let is_down = self.is_broker_gone || self.failed_command.is_some();
+        let result = if is_down { remove() } else { context.retry(remove) };
         if let Err(problem) = result {
             let text = format!("topics or groups named {}-* stay: {problem}", self.id);
             report::note("note", &text);
         }
     }
+}
+
+/// A broker that has stopped explains any failure, so no step is blamed for it.
+fn run_check(check: &Check, context: &Context) -> Result {
+    let result = (check.run)(context);
+    if !matches!(result, Ok(()) | Err(Error::Skipped(_)))
+        && let Err(Error::Retriable(came)) =
+            context.briefly(|| Connection::open(context, &context.address))
+    {
+        return Err(Error::Gone(came));
+    }
+    result
 }
 
 /// The command's output goes to standard error, so that standard output has only the report.

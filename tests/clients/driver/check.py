@@ -46,7 +46,7 @@ WITH_COMMANDS = (
 # The whole broker has no configs for groups.
 STANDALONE = ("group-config",)
 # They have no groups, and cannot delete anything.
-SMALL_HOST = "group", "fetch-session-recreated", "producer-emptied-log"
+SMALL_HOST = "group", "fetch-session-recreated", "fetch-deleted", "producer-recreated", "producer-emptied-log"
 STRICT = "producer-late-topic", "producer-restart-five", "producer-restart-old", "group-restart-downgrade"
 
 

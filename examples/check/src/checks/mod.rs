@@ -15,10 +15,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use kafka_protocol::messages::ApiKey;
 use std::fmt::{self, Display};
-use std::time::Duration;
-
-/// A broker may retry a failed write, and hold its response back. After this time, writes resume.
-const HELD_RESPONSE: Duration = Duration::from_secs(2);
+use std::time::{Duration, Instant};
 
 pub(crate) struct Check {
     /// It begins with the module, whose guide has the repair. It is not the start of another name.
@@ -107,4 +104,12 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Check> {
 /// The result of a check that has seen no write fail, and so has shown nothing.
 fn writes_did_not_fail() -> Error {
     Error::Skipped("the broker has acknowledged a write after --fail-writes".into())
+}
+
+/// A broker may retry a failed write, and hold its response back. Returns the time after which a
+/// response counts as held, which is well above that of this successful write.
+fn hold_time<T>(write: impl FnOnce() -> Result<T>) -> Result<Duration> {
+    let start = Instant::now();
+    write()?;
+    Ok(Duration::from_secs(2) + start.elapsed())
 }

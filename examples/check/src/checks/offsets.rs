@@ -1,7 +1,7 @@
 //! Committed offsets.
 
 use super::members::CLASSIC;
-use super::{Check, HELD_RESPONSE, Need, writes_did_not_fail};
+use super::{Check, Need, hold_time, writes_did_not_fail};
 use crate::client::{ClassicMember, Committer, ConsumerMember, Group, Subscription, Topic};
 use crate::context::{Command, Context};
 use crate::error::{Blame, Error, Result, name_of, require};
@@ -225,10 +225,11 @@ enum Commit {
 
 /// Commits the offset 2 between the two commands.
 fn commit_while_writes_fail(context: &Context, group: &Group<'_>, topic: &Topic) -> Result<Commit> {
+    let hold_time = hold_time(|| group.commit(&Committer::NO_MEMBER, topic, 1))?;
     let mut connection = group.connect()?;
     context.run(Command::FailWrites)?;
     let pending = group.send_commit(&mut connection, &Committer::NO_MEMBER, topic, 2);
-    let was_held = !connection.responds_within(HELD_RESPONSE);
+    let was_held = !connection.responds_within(hold_time);
     context.run(Command::ResumeWrites)?;
     match pending.and_then(|pending| connection.commit_error(&pending)) {
         Ok(None) => Ok(if was_held { Commit::Held } else { Commit::Acknowledged }),

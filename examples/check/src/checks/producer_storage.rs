@@ -1,10 +1,10 @@
 //! Idempotent producers through restarts and failed writes.
 
-use super::producers::require_duplicates;
-use super::{Check, HELD_RESPONSE, Need, writes_did_not_fail};
+use super::producers::{require_duplicates, store_and_retry};
+use super::{Check, Need, hold_time, writes_did_not_fail};
 use crate::client::{Batch, Connection, Log, Produced, Producer};
 use crate::context::{Command, Context};
-use crate::error::{Blame, Result, require};
+use crate::error::{Blame, Error, Result, require};
 use kafka_protocol::ResponseError::UnknownProducerId;
 use kafka_protocol::messages::ApiKey;
 use std::time::Duration;
@@ -22,17 +22,10 @@ pub(super) const CHECKS: &[Check] = &[
         repair: "step 1",
         run: |context| {
             let mut ids = Vec::new();
-            for start in 0..3 {
-                if start > 0 {
-                    context.run(Command::Restart)?;
-                }
-                // Other checks take ids at the same time. A counter that starts again hands out
-                // theirs too, so this one takes enough to overlap with its own earlier ones.
-                for _ in 0..20 {
-                    let id = Producer::new(context, 'a')?.id;
-                    require(!ids.contains(&id), format!("the id {id} twice"))?;
-                    ids.push(id);
-                }
+            require_new_ids(context, &mut ids)?;
+            for _ in 0..2 {
+                context.run(Command::Restart)?;
+                require_new_ids(context, &mut ids)?;
             }
             Ok(())
         },
@@ -76,7 +69,7 @@ pub(super) const CHECKS: &[Check] = &[
             let [a0, a2] = Producer::new(context, 'a')?.batches();
             let [b0, b2] = Producer::new(context, 'b')?.batches();
             // The failure of the second may replace a state that has the refusal of the first.
-            let mut writes = fail_writes(context, &log, &[&a0, &b0])?;
+            let mut writes = fail_writes(&mut log, &[&a0, &b0])?;
             for (Write { connection, produced, .. }, next) in writes.iter_mut().zip([&a2, &b2]) {
                 if !produced.is_acknowledged() {
                     require(produced.is_retriable(), &produced)?;
@@ -102,7 +95,7 @@ pub(super) const CHECKS: &[Check] = &[
             let batches = Producer::new(context, 'a')?.batches();
             let [first, second, third] = &batches;
             log.store(first)?;
-            let writes = fail_writes(context, &log, &[second])?;
+            let writes = fail_writes(&mut log, &[second])?;
             log.find_again()?;
             if !writes.iter().any(|it| it.produced.is_acknowledged()) {
                 log.store(second).blamed()?;
@@ -110,6 +103,53 @@ pub(super) const CHECKS: &[Check] = &[
             log.store(third).blamed()?;
             log.read()?.require(&batches)?;
             skip_unless_failed(&writes)
+        },
+    },
+    Check {
+        name: "producer-write-lost",
+        needs: &[Need::FailedWrites, Need::Restart],
+        sent: "a batch while writes fail, its retry if it fails, and a fetch after a restart",
+        expected: "that batch",
+        harm: "A crash loses acknowledged records",
+        repair: "steps 4 and 5: commit and respond only after a successful write",
+        run: |context| {
+            let mut log = Log::new(context)?;
+            let (first, second) = (Batch::plain(0), Batch::plain(1));
+            log.store(&first)?;
+            let writes = fail_writes(&mut log, &[&second])?;
+            log.find_again()?;
+            if !writes.iter().any(|it| it.produced.is_acknowledged()) {
+                log.store(&second)?;
+            }
+            context.run(Command::Restart)?;
+            log.find_again()?;
+            let stored = log.read()?;
+            if stored.offset_of(&first).is_none() {
+                return Err(Error::Unexpected("a log without the batch from before".into()));
+            }
+            stored.require([&first, &second])?;
+            skip_unless_failed(&writes)
+        },
+    },
+    Check {
+        name: "producer-write-ids",
+        needs: &[Need::FailedWrites, Need::Restart],
+        sent: "InitProducerId while writes fail, and after a restart",
+        expected: "no id to repeat",
+        harm: "The second producer's batches count as duplicates, and are lost",
+        repair: "step 1: respond only once the counter is stored",
+        run: |context| {
+            let hold_time = hold_time(|| Producer::new(context, 'a'))?;
+            let mut connection = context.retry(|| Connection::open(context, &context.address))?;
+            context.run(Command::FailWrites)?;
+            let pending = connection.ask_for_id();
+            connection.responds_within(hold_time);
+            context.run(Command::ResumeWrites)?;
+            // An error assigns no id.
+            let assigned = pending.and_then(|pending| connection.id_and_epoch(&pending));
+            let mut ids = assigned.iter().map(|(id, _)| *id).collect();
+            context.run(Command::Restart)?;
+            require_new_ids(context, &mut ids)
         },
     },
     Check {
@@ -137,15 +177,25 @@ pub(super) const CHECKS: &[Check] = &[
     },
 ];
 
+/// Adds new ids to those that the broker has assigned.
+fn require_new_ids(context: &Context, assigned: &mut Vec<i64>) -> Result {
+    // Other checks take ids too, and a counter that starts again repeats theirs first.
+    for id in Producer::ids(context, 10)? {
+        require(!assigned.contains(&id), format!("the id {id} twice"))?;
+        assigned.push(id);
+    }
+    Ok(())
+}
+
 /// Stores all but the last of `N` batches. After a restart it retries some, and stores the last.
 fn retry_after_restart<const N: usize>(context: &Context, age: Duration, retries: usize) -> Result {
     let mut log = Log::new(context)?;
     let batches: [Batch; N] = Producer::new(context, 'a')?.with_records_aged(age).batches();
     let (before, after) = batches.split_at(N - 1);
-    let offsets = log.store_all(before)?;
+    let offsets = store_and_retry(&mut log, before)?;
     context.run(Command::Restart)?;
     log.find_again()?;
-    log.read()?.as_set_up(before)?;
+    log.read()?.require(before).map_err(Error::in_set_up)?;
     let kept = before.len() - retries;
     require_duplicates(&mut log, before.split_at(kept).1, offsets.split_at(kept).1)?;
     log.store_all(after).blamed()?;
@@ -161,13 +211,15 @@ struct Write<'a> {
 }
 
 /// Sends these batches between the two commands, one after the other.
-fn fail_writes<'a>(context: &Context, log: &Log<'a>, batches: &[&Batch]) -> Result<Vec<Write<'a>>> {
+fn fail_writes<'a>(log: &mut Log<'a>, batches: &[&Batch]) -> Result<Vec<Write<'a>>> {
+    let context = log.context();
+    let hold_time = hold_time(|| log.append())?;
     let connections = batches.iter().map(|_| log.connect()).collect::<Result<Vec<_>>>()?;
     context.run(Command::FailWrites)?;
     let mut sent = Vec::new();
     for (mut connection, batch) in connections.into_iter().zip(batches) {
         let in_flight = connection.send_batch(&log.partition, batch)?;
-        let was_held = !connection.responds_within(HELD_RESPONSE);
+        let was_held = !connection.responds_within(hold_time);
         sent.push((connection, in_flight, was_held));
     }
     context.run(Command::ResumeWrites)?;

@@ -1,12 +1,13 @@
 //! Idempotent producers on a broker that works.
 
 use super::{Check, Need};
-use crate::client::{self, Batch, Connection, Log, Produced, Producer, Topic};
+use crate::client::{self, Batch, Connection, Flaw, Log, Produced, Producer, Topic};
 use crate::context::Context;
-use crate::error::{Blame, Result, require};
+use crate::error::{Blame, Error, Result, require};
 use kafka_protocol::ResponseError::{
     self, InvalidProducerEpoch, OutOfOrderSequenceNumber, ProducerFenced, UnknownProducerId,
 };
+use kafka_protocol::messages::ApiKey;
 use std::thread;
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ pub(super) const CHECKS: &[Check] = &[
             let [mut first, mut second] = Log::pair(context)?;
             let batches: [Batch; 1] = Producer::new(context, 'a')?.batches();
             first.store_all(&batches)?;
-            first.read()?.as_set_up(&batches)?;
+            first.read()?.require(&batches).map_err(Error::in_set_up)?;
             second.store_all(&batches).blamed()?;
             second.read()?.require(&batches)
         },
@@ -67,8 +68,10 @@ pub(super) const CHECKS: &[Check] = &[
         repair: "step 4: hold the lock from the check to the commit",
         run: |context| {
             let mut log = Log::new(context)?;
-            let batches: [Batch; 5] = Producer::new(context, 'a')?.batches();
-            for batch in &batches {
+            let batches: [Batch; 6] = Producer::new(context, 'a')?.batches();
+            let (first, others) = batches.split_at(1);
+            store_and_retry(&mut log, first)?;
+            for batch in others {
                 let (mut first, mut second) = (log.connect()?, log.connect()?);
                 let original = first.send_batch(&log.partition, batch)?;
                 let retry = second.produce(&log.partition, batch)?;
@@ -88,8 +91,10 @@ pub(super) const CHECKS: &[Check] = &[
         repair: "step 4: commit each written batch, also if its client has gone",
         run: |context| {
             let mut log = Log::new(context)?;
-            let batches: [Batch; 5] = Producer::new(context, 'a')?.batches();
-            for batch in &batches {
+            let batches: [Batch; 6] = Producer::new(context, 'a')?.batches();
+            let (first, others) = batches.split_at(1);
+            store_and_retry(&mut log, first)?;
+            for batch in others {
                 _ = log.connect()?.send_batch(&log.partition, batch)?;
                 // This lets the original arrive first. If it does not, the check passes.
                 thread::sleep(Duration::from_millis(100));
@@ -192,13 +197,25 @@ pub(super) const CHECKS: &[Check] = &[
         expected: "CORRUPT_MESSAGE (2), and nothing to be stored",
         harm: "Consumers get damaged records, or stop at that batch",
         repair: "step 4: call `check_checksum`",
-        run: |context| {
-            let mut log = Log::new(context)?;
-            let batch = Batch::plain(0).with_wrong_checksum();
-            let produced = log.connect()?.produce(&log.partition, &batch)?;
-            require(!produced.is_acknowledged(), produced)?;
-            log.read()?.require([])
-        },
+        run: |context| require_invalid(context, Flaw::Checksum),
+    },
+    Check {
+        name: "producer-record-count",
+        needs: &[],
+        sent: "a batch of two records that takes a thousand offsets",
+        expected: "INVALID_RECORD (87), and nothing to be stored",
+        harm: "The log gets a gap, and a producer's sequence numbers no longer match its records",
+        repair: "step 4: call `check_from_client`",
+        run: |context| require_invalid(context, Flaw::Offsets),
+    },
+    Check {
+        name: "producer-control-batch",
+        needs: &[],
+        sent: "a control batch",
+        expected: "INVALID_RECORD (87), and nothing to be stored",
+        harm: "Consumers take it for the marker of a transaction, and can stop at it",
+        repair: "\"The code\": reject a client's control batch",
+        run: |context| require_invalid(context, Flaw::Control),
     },
     Check {
         name: "producer-missing-partition",
@@ -241,7 +258,37 @@ pub(super) const CHECKS: &[Check] = &[
             log.read()?.require_order(&first, &second)
         },
     },
+    Check {
+        name: "producer-recreated-topic",
+        needs: &[Need::Api(ApiKey::DeleteTopics, 0)],
+        sent: "a batch, and the same batch once its topic was deleted and created again",
+        expected: "it to be stored in the new topic",
+        harm: "Records are acknowledged as duplicates, and are lost",
+        repair: "steps 2 and 8: a new log needs a new state",
+        run: |context| {
+            let mut old = Log::new(context)?;
+            let batches: [Batch; 1] = Producer::new(context, 'a')?.batches();
+            old.store_all(&batches)?;
+            let mut new = Log::of(context, old.partition.topic.recreate(context)?.partition(0))?;
+            new.store_all(&batches).blamed()?;
+            new.read()?.require(&batches)
+        },
+    },
 ];
+
+/// The set-up of a check that makes a retry hard to recognise. Returns the offsets of the batches.
+pub(super) fn store_and_retry(log: &mut Log<'_>, batches: &[Batch]) -> Result<Vec<i64>> {
+    let offsets = log.store_all(batches)?;
+    require_duplicates(log, batches, &offsets).map_err(Error::in_set_up)?;
+    Ok(offsets)
+}
+
+fn require_invalid(context: &Context, flaw: Flaw) -> Result {
+    let mut log = Log::new(context)?;
+    let produced = log.connect()?.produce(&log.partition, &Batch::invalid(flaw))?;
+    require(!produced.is_acknowledged(), produced)?;
+    log.read()?.require([])
+}
 
 /// Sends stored batches again. Each must be acknowledged at its offset, or without one.
 pub(super) fn require_duplicates(log: &mut Log<'_>, batches: &[Batch], offsets: &[i64]) -> Result {

@@ -27,7 +27,7 @@ pub(super) const CHECKS: &[Check] = &[
         repair: "steps 1 and 6",
         run: |context| {
             let log = Log::new(context)?;
-            context.retry(|| Session::open(&log, &from_start(&log)).map(drop))?;
+            context.retry(|| Session::open(&log, &log.fetch_from_start()).map(drop))?;
             context.retry(|| continued_session(&log)).blamed()
         },
     },
@@ -42,13 +42,15 @@ pub(super) const CHECKS: &[Check] = &[
             let log = Log::new(context)?;
             context.retry(|| continued_session(&log))?;
             let waits = || {
-                let (mut session, _) = Session::open(&log, &from_start(&log))?;
-                let fetch = from_end(&log);
-                let start = Instant::now();
+                let (mut session, _) = Session::open(&log, &log.fetch_from_start())?;
+                let fetch = log.fetch_from_end();
+                let mut early = 0;
                 for _ in 0..TRIES {
+                    let start = Instant::now();
                     session.fetch(&fetch)?;
+                    early += usize::from(start.elapsed() < fetch.max_wait / 2);
                 }
-                require(start.elapsed() > fetch.max_wait, "responses without any wait")
+                require(early < TRIES / 2 + 1, "responses without any wait")
             };
             context.retry(waits).blamed()
         },
@@ -96,7 +98,7 @@ pub(super) const CHECKS: &[Check] = &[
                 for log in [&mut first, &mut second] {
                     let offset = log.append()?;
                     await_record(&mut session, log, offset, position)?;
-                    position = from_end(log);
+                    position = log.fetch_from_end();
                 }
                 Ok(())
             })
@@ -114,8 +116,8 @@ pub(super) const CHECKS: &[Check] = &[
             for is_read_committed in [false, true] {
                 let with_level = |fetch| Fetch { is_read_committed, ..fetch };
                 context.retry(|| {
-                    let (mut session, _) = Session::open(&log, &with_level(from_end(&log)))?;
-                    await_record(&mut session, &log, log.start, with_level(from_start(&log)))
+                    let (mut session, _) = Session::open(&log, &with_level(log.fetch_from_end()))?;
+                    await_record(&mut session, &log, log.start, with_level(log.fetch_from_start()))
                 })?;
             }
             Ok(())
@@ -127,7 +129,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "fetches with limits of one byte, for two partitions with three batches each",
         expected: "every batch to arrive",
         harm: "Records that a limit has withheld wait for the partition's next append",
-        repair: "step 4: call `with_revisit`",
+        repair: "steps 3 and 4, and `with_revisit` for change tracking",
         run: |context| {
             let mut logs = Log::pair(context)?;
             for log in &mut logs {
@@ -155,7 +157,7 @@ pub(super) const CHECKS: &[Check] = &[
                 return Err(Error::Skipped("no fetch gets OFFSET_OUT_OF_RANGE".into()));
             }
             context.retry(|| {
-                let (mut session, _) = Session::open(&log, &from_end(&log))?;
+                let (mut session, _) = Session::open(&log, &log.fetch_from_end())?;
                 require(is_out_of_range(session.try_fetch(&beyond)?)?, "no error")
             })
         },
@@ -170,9 +172,9 @@ pub(super) const CHECKS: &[Check] = &[
         run: |context| {
             let log = Log::new(context)?;
             context.retry(|| {
-                let (mut session, _) = Session::open(&log, &from_start(&log))?;
+                let (mut session, _) = Session::open(&log, &log.fetch_from_start())?;
                 session.epoch += 5;
-                require_session_error(&session.try_fetch(&from_start(&log))?)
+                require_session_error(&session.try_fetch(&log.fetch_from_start())?)
             })
         },
     },
@@ -186,9 +188,9 @@ pub(super) const CHECKS: &[Check] = &[
         run: |context| {
             let log = Log::new(context)?;
             context.retry(|| {
-                let (mut session, _) = Session::open(&log, &from_start(&log))?;
+                let (mut session, _) = Session::open(&log, &log.fetch_from_start())?;
                 session.close()?;
-                require_session_error(&session.try_fetch(&from_start(&log))?)
+                require_session_error(&session.try_fetch(&log.fetch_from_start())?)
             })
         },
     },
@@ -202,10 +204,10 @@ pub(super) const CHECKS: &[Check] = &[
         run: |context| {
             let log = Log::new(context)?;
             context.retry(|| {
-                let (mut session, _) = Session::open(&log, &from_start(&log))?;
+                let (mut session, _) = Session::open(&log, &log.fetch_from_start())?;
                 session.epoch += 5;
                 let start = Instant::now();
-                session.try_fetch(&Fetch { max_wait: LONG_WAIT, ..from_start(&log) })?;
+                session.try_fetch(&Fetch { max_wait: LONG_WAIT, ..log.fetch_from_start() })?;
                 require_before_timeout(start)
             })
         },
@@ -220,11 +222,11 @@ pub(super) const CHECKS: &[Check] = &[
         run: |context| {
             let log = Log::new(context)?;
             context.retry(|| {
-                let (mut session, opened) = Session::open(&log, &from_end(&log))?;
+                let (mut session, opened) = Session::open(&log, &log.fetch_from_end())?;
                 if opened.part(&log.partition).is_none() {
                     return Err(Error::Unexpected("a first response without the partition".into()));
                 }
-                let fetched = session.reopen(&from_end(&log))?;
+                let fetched = session.reopen(&log.fetch_from_end())?;
                 require(fetched.part(&log.partition).is_some(), "a response without it")
             })
         },
@@ -239,7 +241,7 @@ pub(super) const CHECKS: &[Check] = &[
         run: |context| {
             let log = Log::new(context)?;
             context.retry(|| {
-                let (mut session, _) = Session::open(&log, &from_end(&log))?;
+                let (mut session, _) = Session::open(&log, &log.fetch_from_end())?;
                 for _ in 0..TRIES {
                     if session.fetch(&Fetch::default())?.part(&log.partition).is_none() {
                         return Ok(());
@@ -259,10 +261,10 @@ pub(super) const CHECKS: &[Check] = &[
         run: |context| {
             let mut log = Log::new(context)?;
             context.retry(|| {
-                let (mut session, _) = Session::open(&log, &from_end(&log))?;
+                let (mut session, _) = Session::open(&log, &log.fetch_from_end())?;
                 log.append()?;
                 for _ in 0..TRIES {
-                    let fetched = session.fetch(&from_end(&log))?;
+                    let fetched = session.fetch(&log.fetch_from_end())?;
                     if fetched.part(&log.partition).is_some_and(|it| it.high_watermark >= log.end) {
                         return Ok(());
                     }
@@ -277,11 +279,11 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "incremental fetches of a topic that was deleted, and created again with records",
         expected: "UNKNOWN_TOPIC_ID (100) or INCONSISTENT_TOPIC_ID (103)",
         harm: "A consumer reads the new topic from its old offset on, or stalls",
-        repair: "step 3: compare the log's topic id",
+        repair: "step 3",
         run: |context| {
             let old = Log::new(context)?;
             let topic = old.partition.topic.clone().with_id()?;
-            let (mut session, _) = context.retry(|| Session::open(&old, &from_end(&old)))?;
+            let (mut session, _) = context.retry(|| Session::open(&old, &old.fetch_from_end()))?;
             let mut new = Log::of(context, topic.recreate(context)?.partition(0))?;
             new.append()?;
             let fails = || match session.fetch(&Fetch::default()) {
@@ -297,19 +299,11 @@ pub(super) const CHECKS: &[Check] = &[
     },
 ];
 
-fn from_start(log: &Log<'_>) -> Fetch {
-    Fetch::of([(&log.partition, log.start)])
-}
-
-fn from_end(log: &Log<'_>) -> Fetch {
-    Fetch::of([(&log.partition, log.end)])
-}
-
 /// None of these fetches has to wait.
 fn continued_session(log: &Log<'_>) -> Result {
-    let (mut session, _) = Session::open(log, &from_start(log))?;
-    session.fetch(&from_start(log))?;
-    session.fetch(&from_start(log)).map(drop)
+    let (mut session, _) = Session::open(log, &log.fetch_from_start())?;
+    session.fetch(&log.fetch_from_start())?;
+    session.fetch(&log.fetch_from_start()).map(drop)
 }
 
 /// Sends this fetch, and then fetches that list nothing, until a response has the record.
@@ -327,7 +321,7 @@ fn read_backlog(context: &Context, logs: &[Log<'_>; 2]) -> Result {
     let [first, second] = logs;
     let both = Fetch::of([(&first.partition, first.start), (&second.partition, second.start)]);
     let mut positions = both.listed.clone();
-    let mut fetch = Fetch { max_bytes: Some(1), ..both };
+    let mut fetch = both.with_limits_of_one_byte();
     let (mut session, mut fetched) = Session::open(first, &fetch)?;
     if positions.iter().all(|(partition, _)| fetched.records(partition).is_empty()) {
         return Err(Error::Retriable("first responses without records".into()));

@@ -227,7 +227,7 @@ impl Drop for ClassicMember<'_> {
     fn drop(&mut self) {
         // Only an empty group can be deleted. The member's connection may wait for a response.
         if !self.state.committer.member_id.is_empty() {
-            self.client.context.close(|| self.state.leave(&mut self.client.connect()?));
+            _ = self.client.context.briefly(|| self.state.leave(&mut self.client.connect()?));
         }
     }
 }
@@ -244,6 +244,6 @@ fn versioned(message: &impl Encodable) -> Result<Bytes> {
     bytes.put_i16(VERSION);
     let encoded = message.encode(&mut bytes, VERSION);
     encoded
-        .map_err(|error| Error::Unrelated(format!("a member that cannot be encoded: {error}")))?;
+        .map_err(|error| Error::Undecodable(format!("a member that cannot be encoded: {error}")))?;
     Ok(bytes.freeze())
 }

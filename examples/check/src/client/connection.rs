@@ -78,7 +78,8 @@ impl<'a> Connection<'a> {
         Ok(connection)
     }
 
-    fn negotiate(&mut self) -> Result<Versions> {
+    /// Asks for the versions, which also shows whether the connection still works.
+    pub(crate) fn negotiate(&mut self) -> Result<Versions> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(CLIENT_ID.into())
             .with_client_software_version(env!("CARGO_PKG_VERSION").into());
@@ -121,7 +122,7 @@ impl<'a> Connection<'a> {
         let encoded = header.encode(&mut message, R::header_version(version));
         // A request can repeat a value of the broker's, such as a member id of any length.
         encoded.and_then(|()| request.encode(&mut message, version)).map_err(|error| {
-            Error::Unrelated(format!("a value that {key:?} {version} cannot carry ({error})"))
+            Error::Undecodable(format!("a value that {key:?} {version} cannot carry ({error})"))
         })?;
         let mut frame = Vec::new();
         frame.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
@@ -226,5 +227,5 @@ fn decode<R: Request>(mut body: Bytes, pending: &Pending<R>) -> Result<R::Respon
 
 fn undecodable<R: Request>(pending: &Pending<R>, problem: impl Display) -> Error {
     let request = format!("{:?} {}", R::KEY, pending.version);
-    Error::Unrelated(format!("a response to {request} that cannot be decoded: {problem}"))
+    Error::Undecodable(format!("a response to {request} that cannot be decoded: {problem}"))
 }

@@ -7,8 +7,8 @@ use crate::error::{Error, Result, name_of, of_response};
 use kafka_protocol::ResponseError::{
     self, FencedMemberEpoch, InvalidRegularExpression, UnknownMemberId, UnsupportedVersion,
 };
-use kafka_protocol::messages::ConsumerGroupHeartbeatRequest;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
@@ -28,15 +28,15 @@ pub(crate) struct ConsumerMember<'a> {
 impl<'a> ConsumerMember<'a> {
     pub(crate) fn join(group: &Group<'a>, subscription: &Subscription<'_>) -> Result<Self> {
         let (names, regex) = match subscription {
-            Subscription::Topic(name) => (vec![topic_name(name)], None),
-            Subscription::Pattern(regex) => (Vec::new(), Some(text(regex))),
+            Subscription::Topic(name) => (vec![topic_name(name)], ""),
+            Subscription::Pattern(regex) => (Vec::new(), *regex),
         };
         let request = ConsumerGroupHeartbeatRequest::default()
             .with_group_id(group.id())
             .with_member_id(text(&format!("{:022}", random())))
             .with_rebalance_timeout_ms(REBALANCE_TIMEOUT_MS)
             .with_subscribed_topic_names(Some(names))
-            .with_subscribed_topic_regex(regex)
+            .with_subscribed_topic_regex(Some(text(regex)))
             .with_topic_partitions(Some(Vec::new()));
         let mut member = Self { client: group.client(), request, heartbeat_interval_ms: 0 };
         member.heartbeat()?;
@@ -51,7 +51,7 @@ impl<'a> ConsumerMember<'a> {
     pub(crate) fn heartbeat(&mut self) -> Result {
         let Self { client, request, heartbeat_interval_ms } = self;
         client.retry(|connection| {
-            let response = connection.call(version_for(request, connection)?, request)?;
+            let response = send(connection, request)?;
             match ResponseError::try_from_code(response.error_code) {
                 None => {}
                 Some(error @ (FencedMemberEpoch | UnknownMemberId)) => {
@@ -107,15 +107,19 @@ impl Drop for ConsumerMember<'_> {
     fn drop(&mut self) {
         // Only an empty group can be deleted.
         if self.request.member_epoch > JOIN_EPOCH {
-            self.client.context.close(|| self.leave());
+            _ = self.client.context.briefly(|| self.leave());
         }
     }
 }
 
-fn version_for(
+/// Version 0 has no pattern. Later ones get an empty one in place of none, as from librdkafka.
+fn send(
+    connection: &mut Connection<'_>,
     request: &ConsumerGroupHeartbeatRequest,
-    connection: &Connection<'_>,
-) -> Result<i16> {
-    let oldest = request.subscribed_topic_regex.is_some().into();
-    connection.version::<ConsumerGroupHeartbeatRequest>(oldest..=i16::MAX)
+) -> Result<ConsumerGroupHeartbeatResponse> {
+    let has_pattern = request.subscribed_topic_regex.as_ref().is_some_and(|it| !it.is_empty());
+    match connection.version::<ConsumerGroupHeartbeatRequest>(has_pattern.into()..=i16::MAX)? {
+        0 => connection.call(0, &request.clone().with_subscribed_topic_regex(None)),
+        version => connection.call(version, request),
+    }
 }

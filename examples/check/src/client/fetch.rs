@@ -23,8 +23,8 @@ pub(crate) struct Fetch {
     pub(crate) listed: Vec<(Partition, i64)>,
     pub(crate) forgotten: Option<Partition>,
     pub(crate) max_wait: Duration,
-    /// A limit for the response and for each partition, in place of the clients' defaults.
-    pub(crate) max_bytes: Option<i32>,
+    pub(crate) max_bytes: i32,
+    pub(crate) partition_max_bytes: i32,
     pub(crate) is_read_committed: bool,
     /// Whether to use the broker's oldest version, and not its newest.
     pub(crate) is_oldest: bool,
@@ -36,7 +36,8 @@ impl Default for Fetch {
             listed: Vec::new(),
             forgotten: None,
             max_wait: Duration::from_millis(500),
-            max_bytes: None,
+            max_bytes: 50 << 20,
+            partition_max_bytes: 1 << 20,
             is_read_committed: false,
             is_oldest: false,
         }
@@ -48,13 +49,17 @@ impl Fetch {
         Self { listed: listed.map(|(it, offset)| (it.clone(), offset)).into(), ..Self::default() }
     }
 
+    pub(crate) fn with_limits_of_one_byte(self) -> Self {
+        Self { max_bytes: 1, partition_max_bytes: 1, ..self }
+    }
+
     fn request(&self, session_id: i32, session_epoch: i32) -> FetchRequest {
         let mut topics: Vec<FetchTopic> = Vec::new();
         for (Partition { topic, index }, offset) in &self.listed {
             let partition = FetchPartition::default()
                 .with_partition(*index)
                 .with_fetch_offset(*offset)
-                .with_partition_max_bytes(self.max_bytes.unwrap_or(1 << 20));
+                .with_partition_max_bytes(self.partition_max_bytes);
             match topics.last_mut().filter(|it| it.topic.0 == *topic.name) {
                 Some(listed) => listed.partitions.push(partition),
                 None => topics.push(
@@ -74,7 +79,7 @@ impl Fetch {
         FetchRequest::default()
             .with_max_wait_ms(self.max_wait.as_millis().try_into().unwrap_or(i32::MAX))
             .with_min_bytes(1)
-            .with_max_bytes(self.max_bytes.unwrap_or(50 << 20))
+            .with_max_bytes(self.max_bytes)
             .with_isolation_level(self.is_read_committed.into())
             .with_session_id(session_id)
             .with_session_epoch(session_epoch)
@@ -146,7 +151,7 @@ impl Connection<'_> {
         self.send(if fetch.is_oldest { oldest } else { newest }, &fetch.request(0, FINAL_EPOCH))
     }
 
-    pub(crate) fn fetched(&mut self, pending: &Pending<FetchRequest>) -> Result<Fetched> {
+    fn fetched(&mut self, pending: &Pending<FetchRequest>) -> Result<Fetched> {
         let response = self.receive(pending)?;
         let mut parts = Vec::new();
         for mut topic in response.responses {
@@ -165,7 +170,8 @@ impl Connection<'_> {
 }
 
 fn decode_records(mut bytes: Bytes) -> Result<Vec<Record>> {
-    let undecodable = |error| Error::Unrelated(format!("a batch that cannot be decoded: {error}"));
+    let undecodable =
+        |error| Error::Undecodable(format!("a batch that cannot be decoded: {error}"));
     let mut records = Vec::new();
     // A batch begins with its offset and its length. Kafka may end a response with a part of one.
     while let Some(length) = bytes.get(8..12).map(|mut it| it.get_u32())
@@ -212,7 +218,9 @@ impl<'a> Session<'a> {
         let fetched = self.try_fetch(fetch)?.successful()?;
         self.id = fetched.session_id;
         if self.id == 0 {
-            return Err(Error::Skipped("the broker opens no session, which `fetch` adds".into()));
+            return Err(Error::Skipped(
+                "the broker opens no session. See docs/modules/fetch.md, step 6".into(),
+            ));
         }
         Ok(fetched)
     }
@@ -245,6 +253,6 @@ impl<'a> Session<'a> {
 impl Drop for Session<'_> {
     fn drop(&mut self) {
         // A broker whose cache is full of abandoned sessions would refuse those of later runs.
-        self.connection.context.close(|| self.close());
+        _ = self.connection.context.briefly(|| self.close());
     }
 }

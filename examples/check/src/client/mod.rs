@@ -5,6 +5,7 @@ mod connection;
 mod consumer;
 mod fetch;
 mod group;
+mod log;
 mod produce;
 mod requests;
 mod topics;
@@ -14,7 +15,8 @@ pub(crate) use connection::{Connection, Versions};
 pub(crate) use consumer::{ConsumerMember, Subscription};
 pub(crate) use fetch::{Fetch, Fetched, Session};
 pub(crate) use group::{Committer, Group};
-pub(crate) use produce::{Batch, Log, Produced, Producer};
+pub(crate) use log::Log;
+pub(crate) use produce::{Batch, Flaw, Produced, Producer};
 pub(crate) use topics::{Partition, Topic};
 
 use crate::context::{Context, Resource};
@@ -30,7 +32,7 @@ const TIMEOUT_MS: i32 = 30_000;
 
 /// The broker that a request goes to.
 #[derive(Clone)]
-pub(crate) enum Target {
+enum Target {
     /// The one at the address that the user gave.
     Bootstrap,
     /// The one that takes the requests which change topics.
@@ -44,14 +46,14 @@ pub(crate) enum Target {
 }
 
 /// A connection that follows its target.
-pub(crate) struct Client<'a> {
+struct Client<'a> {
     context: &'a Context,
     target: Target,
     connection: Option<Connection<'a>>,
 }
 
 impl<'a> Client<'a> {
-    pub(crate) fn new(context: &'a Context, target: Target) -> Self {
+    fn new(context: &'a Context, target: Target) -> Self {
         Self { context, target, connection: None }
     }
 
@@ -67,29 +69,30 @@ impl<'a> Client<'a> {
     }
 
     /// Repeats the call after each retriable error.
-    pub(crate) fn retry<T>(
-        &mut self,
-        mut call: impl FnMut(&mut Connection<'a>) -> Result<T>,
-    ) -> Result<T> {
+    fn retry<T>(&mut self, mut call: impl FnMut(&mut Connection<'a>) -> Result<T>) -> Result<T> {
         self.context.retry(|| self.attempt(&mut call))
     }
 
     /// Opens a new connection to the target.
     fn connect(&self) -> Result<Connection<'a>> {
-        let bootstrap = || Connection::open(self.context, &self.context.address);
-        let address = match &self.target {
-            Target::Bootstrap => return bootstrap(),
-            Target::Controller => {
-                let metadata = metadata(&mut bootstrap()?, None, false)?;
-                let controller = address_of(&metadata, metadata.controller_id);
-                controller.unwrap_or_else(|| self.context.address.clone())
-            }
-            Target::Leader(partition) => partition.leader(&mut bootstrap()?)?,
-            Target::Coordinator { group, asking } => {
-                coordinator(&mut Connection::open(self.context, asking)?, group)?
-            }
+        let first = match &self.target {
+            Target::Coordinator { asking, .. } => asking,
+            _ => &self.context.address,
         };
-        Connection::open(self.context, &address)
+        let mut connection = Connection::open(self.context, first)?;
+        let address = match &self.target {
+            Target::Bootstrap => None,
+            Target::Controller => {
+                let metadata = metadata(&mut connection, None, false)?;
+                address_of(&metadata, metadata.controller_id)
+            }
+            Target::Leader(partition) => Some(partition.leader(&mut connection)?),
+            Target::Coordinator { group, .. } => Some(coordinator(&mut connection, group)?),
+        };
+        match address.filter(|it| it != first) {
+            Some(other) => Connection::open(self.context, &other),
+            None => Ok(connection),
+        }
     }
 }
 

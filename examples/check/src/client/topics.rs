@@ -60,9 +60,13 @@ impl Topic {
         Partition { topic: self.clone(), index }
     }
 
+    pub(crate) fn delete(&self, context: &Context) -> Result {
+        context.retry(|| delete(context, &self.name))
+    }
+
     /// Deletes the topic, and creates another one with its name.
     pub(crate) fn recreate(&self, context: &Context) -> Result<Self> {
-        context.retry(|| delete(context, &self.name))?;
+        self.delete(context)?;
         let mut client = Client::new(context, Target::Bootstrap);
         context.until("the deleted topic in the response to Metadata", || {
             let response = client.retry(|it| metadata(it, Some(&self.name), false))?;

@@ -10,7 +10,7 @@ use kafka_coordination::wire::kafka_protocol::messages::{
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -95,6 +95,25 @@ fn a_failed_set_up_blames_no_step() {
         only_line(refuses, "producer-retries"),
         "FAIL  producer-retries: Its set-up has failed. \
          Got POLICY_VIOLATION (44) in the response to CreateTopics."
+    );
+}
+
+#[test]
+fn a_broker_that_stops_gets_no_step_blamed_and_ends_the_run() {
+    let has_stopped = AtomicBool::new(false);
+    let stops = Hook::on_frames(None, move |call, frame| {
+        let is_commit = frame[..2] == (ApiKey::OffsetCommit as i16).to_be_bytes();
+        let has_stopped = has_stopped.fetch_or(is_commit, Ordering::SeqCst) || is_commit;
+        if has_stopped { None } else { call.forward_frame(&frame) }
+    });
+    let proxy = Proxy::start([stops]);
+    let run = Run::of(&[&proxy.address, "--only=group-commit", "--only=group-recreated"]);
+    assert_eq!(
+        run.output,
+        "FAIL  group-commit: The broker has stopped. \
+         Got a closed connection in place of the response to ApiVersions.\n\
+         skip  group-recreated-topic: the broker is gone\n\
+         0 passed, 1 failed, 1 skipped\n"
     );
 }
 

@@ -92,18 +92,24 @@ fn writes_resume_after_a_check_has_failed_without_them() {
 fn a_command_that_fails_ends_the_run_but_resumes_writes() {
     let proxy = Proxy::start([]);
     let commands = ["--fail-writes=exit 3", "--resume-writes=echo resumed"];
-    let checks = ["--only=producer-gap", "--only=producer-write", "--only=group-recreated"];
+    let checks = ["--only=producer-gap", "--only=producer-write-o", "--only=group-recreated"];
     let run = Run::of(&[&[&*proxy.address][..], &commands, &checks].concat());
     assert_eq!(run.status, Some(2));
     assert_eq!(run.errors, "resumed\nerror: --fail-writes has ended with exit status: 3\n");
-    assert!(run.output.ends_with("1 passed, 0 failed, 3 skipped\n"), "{run:#?}");
+    assert!(run.output.ends_with("1 passed, 0 failed, 2 skipped\n"), "{run:#?}");
 }
 
 #[test]
-fn a_command_that_makes_no_write_fail_skips_its_checks() {
+fn a_command_without_effect_lets_no_check_pass() {
     let proxy = Proxy::start([]);
-    let arguments = ["--only=producer-write", "--fail-writes=true", "--resume-writes=true"];
-    let run = Run::of(&[&[&*proxy.address][..], &arguments].concat());
-    assert_eq!(run.names("skip"), ["producer-write-order", "producer-write-retry"], "{run:#?}");
+    let commands = ["--restart=true", "--fail-writes=true", "--resume-writes=true"];
+    let checks = ["--only=producer-write-order", "--only=producer-restart-ids"];
+    let run = Run::of(&[&[&*proxy.address][..], &commands, &checks].concat());
+    assert_eq!(
+        run.output,
+        "skip  producer-restart-ids: --restart has left a connection to the broker open\n\
+         skip  producer-write-order: the broker has acknowledged a write after --fail-writes\n\
+         0 passed, 0 failed, 2 skipped\n"
+    );
     assert_eq!((run.status, &*run.errors), (Some(2), "error: no check ran\n"));
 }

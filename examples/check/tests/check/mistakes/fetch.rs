@@ -20,6 +20,10 @@ pub(super) fn cases() -> Vec<Case> {
         retain(response, |_| call.version >= 7);
     });
     let strict_limits = keeps(|request, _| request.max_bytes > 1);
+    let no_total_limit = Hook::before(|_, it: &mut FetchRequest| it.max_bytes = i32::MAX);
+    let no_partition_limit = Hook::before(|_, request: &mut FetchRequest| {
+        request.topics[0].partitions[0].partition_max_bytes = i32::MAX;
+    });
     let no_id = Hook::after(|_, request: &FetchRequest, response| {
         if request.session_epoch > 0 {
             response.session_id = 0;
@@ -34,6 +38,9 @@ pub(super) fn cases() -> Vec<Case> {
     vec![
         ("fetch-oldest-version", old_versions, "responses without records"),
         ("fetch-large-batch", strict_limits, "responses without records"),
+        ("fetch-byte-limits", no_total_limit, "all despite max_bytes"),
+        ("fetch-byte-limits", no_partition_limit, "all despite partition_max_bytes"),
+        ("fetch-deleted-topic", waits_to_the_end(), late),
         ("fetch-wake-up", waits_to_the_end(), late),
         ("fetch-missing-partition", waits_to_the_end(), late),
         ("fetch-unknown-topic-id", keeps(|_, it| it.error_code == 0), "without that partition"),

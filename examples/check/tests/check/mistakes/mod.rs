@@ -7,6 +7,8 @@ mod producer;
 use crate::commands::run_with_commands;
 use crate::proxy::{Hook, Proxy};
 use crate::{listed_names, side_by_side};
+use std::thread;
+use std::time::Duration;
 
 /// A check, the mistake, and a part of what the check then says has come.
 type Case = (&'static str, Hook, &'static str);
@@ -25,7 +27,9 @@ fn each_check_has_a_mistake() {
 
 #[test]
 fn each_mistake_fails_its_check() {
-    side_by_side(cases(), |(name, mistake, came)| {
+    // If all began at once, their requests could be too slow for a missing wait or lock to show.
+    let staggered = cases().inspect(|_| thread::sleep(Duration::from_millis(200)));
+    side_by_side(staggered, |(name, mistake, came)| {
         let run = run_with_commands(&Proxy::start([mistake]), &["--strict", "--only", name]);
         let guide = format!(" See docs/modules/{}.md, ", name.split('-').next().unwrap());
         let mut rest = &*run.output;

@@ -41,13 +41,26 @@ pub(super) fn cases() -> Vec<Case> {
             "offset 11 for the retry of the batch at offset 1",
         ),
         ("producer-race", writes_without_lock(), "a log with ["),
-        ("producer-disconnect", forgets(|call, _| has_gone(&call.client)), "a log with [a0 a1 a0"),
+        (
+            "producer-disconnect",
+            forgets(|call, _| has_gone(&call.client)),
+            "a log with [a0 a1 a2 a3 a2",
+        ),
         ("producer-in-flight", swaps_first_batches(), "a log with [a2 a3 a4"),
         ("producer-gap", writes_rejected_batches(), "success at offset 3"),
         ("producer-overlap", writes_rejected_batches(), "success at offset 3"),
         ("producer-old-epoch", writes_rejected_batches(), "success at offset 5"),
         ("producer-mixed", one_entry, "a log with [a0 a1 plain0 a2 a3 plain1] in place of"),
         ("producer-checksum", takes_any_checksum(), "success at offset 1"),
+        ("producer-record-count", takes_any_header(), "success at offset 1"),
+        ("producer-control-batch", takes_any_header(), "success at offset 1"),
+        ("producer-recreated-topic", one_state(), "a log with [] in place of [a0 a1]"),
+        (
+            "producer-write-lost",
+            fails_with(ErrorCode::None),
+            "[plain0] in place of [plain0 plain1]",
+        ),
+        ("producer-write-ids", counts_ids_in_memory(), "twice"),
         ("producer-missing-partition", any_partition, "success at offset 1"),
         ("producer-late-topic", forgets_connections(), "without the first before it"),
         ("producer-restart-ids", counts_ids_in_memory(), "the id 1 twice"),
@@ -154,6 +167,16 @@ fn writes_rejected_batches() -> Hook {
         }
         remove_producer(&mut request);
         call.forward(&request)
+    })
+}
+
+fn takes_any_header() -> Hook {
+    Hook::before(|_, request| {
+        edit(request, |record| {
+            record.control = false;
+            record.offset = record.offset.min(1);
+            record.sequence = record.sequence.min(0);
+        });
     })
 }
 

@@ -1,0 +1,161 @@
+//! A partition that a check writes to, and what it has stored.
+
+use super::fetch::Record;
+use super::produce::PLAIN_VALUE;
+use super::{Batch, Client, Connection, Fetch, Partition, TIMEOUT_MS, Target, Topic, topic_name};
+use crate::context::Context;
+use crate::error::{Error, Result, entry, require, success};
+use kafka_protocol::messages::DeleteRecordsRequest;
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+
+/// The start of the values that a `Log` writes for itself, and leaves out of its records.
+const OWN_VALUE: &str = "mark";
+/// No check writes nearly as many records, so a log that has more never ends.
+const MAX_RECORDS: usize = 1000;
+
+/// A partition that takes writes.
+pub(crate) struct Log<'a> {
+    pub(crate) partition: Partition,
+    /// The offset of a record that the log has from its start. An empty log can hide mistakes.
+    pub(crate) start: i64,
+    /// The offset after the last batch that `store` has seen acknowledged.
+    pub(crate) end: i64,
+    client: Client<'a>,
+}
+
+impl<'a> Log<'a> {
+    pub(crate) fn new(context: &'a Context) -> Result<Self> {
+        Self::of(context, Topic::new(context)?.partition(0))
+    }
+
+    /// Two logs with one leader.
+    pub(crate) fn pair(context: &'a Context) -> Result<[Self; 2]> {
+        let [first, second] = Partition::pair(context)?;
+        Ok([Self::of(context, first)?, Self::of(context, second)?])
+    }
+
+    pub(crate) fn of(context: &'a Context, partition: Partition) -> Result<Self> {
+        let client = Client::new(context, Target::Leader(partition.clone()));
+        let mut log = Self { partition, start: 0, end: 0, client };
+        log.start = log.append()?;
+        Ok(log)
+    }
+
+    pub(crate) fn context(&self) -> &'a Context {
+        self.client.context
+    }
+
+    pub(crate) fn fetch_from_start(&self) -> Fetch {
+        Fetch::of([(&self.partition, self.start)])
+    }
+
+    pub(crate) fn fetch_from_end(&self) -> Fetch {
+        Fetch::of([(&self.partition, self.end)])
+    }
+
+    /// Opens another connection to the leader.
+    pub(crate) fn connect(&self) -> Result<Connection<'a>> {
+        self.context().retry(|| self.client.connect())
+    }
+
+    /// Follows a restart, after which the topic may have another id. Checks of groups look at that.
+    pub(crate) fn find_again(&mut self) -> Result {
+        self.partition.topic = self.partition.topic.find_again(self.context())?;
+        Ok(())
+    }
+
+    /// Sends the batch until the broker acknowledges it. Returns its offset.
+    pub(crate) fn store(&mut self, batch: &Batch) -> Result<i64> {
+        let offset = self.client.retry(|it| it.produce(&self.partition, batch)?.offset())?;
+        let count = i64::try_from(batch.values.len()).unwrap_or_default();
+        self.end = self.end.max(offset.saturating_add(count));
+        Ok(offset)
+    }
+
+    pub(crate) fn store_all(&mut self, batches: &[Batch]) -> Result<Vec<i64>> {
+        batches.iter().map(|batch| self.store(batch)).collect()
+    }
+
+    /// Stores a record that `read` leaves out. Returns its offset.
+    pub(crate) fn append(&mut self) -> Result<i64> {
+        self.store(&Batch::new(vec![OWN_VALUE.to_owned()], None))
+    }
+
+    /// Reads all that checks have written. A record of its own shows where that ends.
+    pub(crate) fn read(&mut self) -> Result<Stored> {
+        let last = format!("{OWN_VALUE}-{}", self.context().new_name());
+        self.store(&Batch::new(vec![last.clone()], None))?;
+        let mut records: Vec<Record> = Vec::new();
+        self.context().until("no end of the partition's records", || {
+            loop {
+                let offset = records.last().map_or(self.start, |it| it.offset.saturating_add(1));
+                let fetch = Fetch::of([(&self.partition, offset)]);
+                let fetched = self.client.retry(|it| it.fetch(&fetch)?.successful())?;
+                let count = records.len();
+                // A response begins with a whole batch, which may have earlier records.
+                let new = fetched.records(&self.partition).iter().filter(|it| it.offset >= offset);
+                records.extend(new.cloned());
+                if records.len() > MAX_RECORDS {
+                    return Err(Error::Unexpected(format!(
+                        "over {MAX_RECORDS} records from Fetch"
+                    )));
+                }
+                let is_complete = records.iter().any(|it| it.value == last);
+                if is_complete || records.len() == count {
+                    return Ok(is_complete);
+                }
+            }
+        })?;
+        records.retain(|it| !it.value.starts_with(OWN_VALUE));
+        // Any broker may store the retry of a batch without a producer id twice.
+        records.dedup_by(|next, it| next.value == it.value && it.value.starts_with(PLAIN_VALUE));
+        Ok(Stored(records))
+    }
+
+    /// Deletes all records, as retention would.
+    pub(crate) fn delete_records(&mut self) -> Result {
+        let partition = DeleteRecordsPartition::default()
+            .with_partition_index(self.partition.index)
+            .with_offset(self.end);
+        let topic = DeleteRecordsTopic::default()
+            .with_name(topic_name(&self.partition.topic.name))
+            .with_partitions(vec![partition]);
+        let request =
+            DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
+        self.start = self.end;
+        self.client.retry(|connection| {
+            let version = connection.highest::<DeleteRecordsRequest>()?;
+            let topics = connection.call(version, &request)?.topics.into_iter();
+            let partition = entry("DeleteRecords", topics.flat_map(|it| it.partitions))?;
+            success("DeleteRecords", partition.error_code)
+        })
+    }
+}
+
+/// The records of a log. A broker may build new batches of them, so only values and offsets count.
+pub(crate) struct Stored(Vec<Record>);
+
+impl Stored {
+    /// The offset of the batch's first record, if that is stored.
+    pub(crate) fn offset_of(&self, batch: &Batch) -> Option<i64> {
+        self.0.iter().find(|it| batch.values.first() == Some(&it.value)).map(|it| it.offset)
+    }
+
+    /// Fails the check unless the log has exactly these batches, in this order.
+    pub(crate) fn require<'a>(&self, batches: impl IntoIterator<Item = &'a Batch>) -> Result {
+        let stored: Vec<&str> = self.0.iter().map(|it| &*it.value).collect();
+        let values = batches.into_iter().flat_map(|batch| &batch.values);
+        let wanted: Vec<&str> = values.map(String::as_str).collect();
+        let came = format!("a log with [{}] in place of [{}]", stored.join(" "), wanted.join(" "));
+        require(stored == wanted, came)
+    }
+
+    /// Fails the check if the log has the later batch, and not the earlier one before it.
+    pub(crate) fn require_order(&self, earlier: &Batch, later: &Batch) -> Result {
+        let Some(offset) = self.offset_of(later) else { return Ok(()) };
+        let came = format!("the second batch at offset {offset}, without the first before it");
+        require(self.offset_of(earlier).is_some_and(|it| it < offset), came)
+    }
+}
