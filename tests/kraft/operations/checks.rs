@@ -238,10 +238,7 @@ impl Host<'_> {
         assert!(after.high_watermark >= before.high_watermark, "the high watermark went back");
         assert!(log.start_offset() <= log.high_watermark(), "log start offset > high watermark");
         assert!(log.high_watermark() <= log.end_offset(), "high watermark > log end offset");
-        let is_log_change_pending = self
-            .completions
-            .iter()
-            .any(|it| matches!(it, Completion::Truncated(_) | Completion::Installed(_)));
+        let is_log_change_pending = self.is_log_change_pending();
         if !is_log_change_pending && replica.fatal().is_none() {
             let disk_end = self.disk.end_offset();
             assert_eq!(log.end_offset(), disk_end, "{log:?} {:?}", self.disk.snapshots.keys());
@@ -265,8 +262,24 @@ impl Host<'_> {
             Some(other) => panic!("{other:?}"),
         }
         self.check_waits_for();
+        self.check_election_timeout();
         self.is_stopped |= replica.fatal().is_some();
         self.observed = after;
+    }
+
+    /// Checks that a voter without a leader starts an election in time, however it became a voter.
+    fn check_election_timeout(&self) {
+        let state = self.replica.inspect().state();
+        let remaining_ms = match state {
+            _ if self.replica.is_observer() || self.replica.fatal().is_some() => return,
+            EpochState::Unattached(it) => it.remaining_election_ms(self.now),
+            EpochState::Prospective(it) => it.remaining_election_ms(self.now),
+            EpochState::Candidate(it) => it.remaining_election_ms(self.now),
+            EpochState::Resigned(it) => it.remaining_election_ms(self.now),
+            _ => return,
+        };
+        let max_ms = 2 * i64::from(self.config.quorum.election_timeout_ms);
+        assert!(remaining_ms <= max_ms, "a voter starts no election in time: {state:?}");
     }
 
     /// Checks that the replica waits only for effects that the host has polled and not reported.

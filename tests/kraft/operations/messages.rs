@@ -114,6 +114,63 @@ impl Host<'_> {
         }
     }
 
+    /// Acts as a new leader whose responses have arbitrary content and no error. It stops at a
+    /// truncation or a snapshot, and an election may then begin before the host has completed that.
+    pub(super) fn lead_replica(&mut self) {
+        let (cluster_id, version, listener) = (None, LATEST_VERSION, self.config.listener.clone());
+        let header = RequestHeader { cluster_id, is_metadata_partition: true, version, listener };
+        let (voter, leader_id, epoch) = (None, 2, self.replica.epoch() + 1);
+        let leader_endpoints = Endpoints::new([Endpoint::new(LISTENER, "leader", 1)]);
+        self.offered_endpoints = leader_endpoints.clone();
+        let begin = BeginQuorumEpochRequest { voter, leader_id, epoch, leader_endpoints };
+        self.pass_request(&header, &Request::BeginQuorumEpoch(begin));
+        for _ in 0..=self.input.below(6) {
+            self.execute_effects();
+            self.check();
+            self.complete_operation();
+            self.tick();
+            self.respond_as_leader(leader_id, epoch);
+            self.execute_effects();
+            self.check();
+            if self.is_log_change_pending() {
+                break;
+            }
+        }
+        if !self.input.one_in_6() {
+            let (candidate, epoch) = (self.input.replica_key(), epoch + 1);
+            // A granted vote would restart the election timeout, so this candidate's log is empty.
+            let log_end = OffsetAndEpoch::new(0, 0);
+            let vote = VoteRequest { voter, candidate, epoch, log_end, is_pre_vote: false };
+            self.pass_request(&header, &Request::Vote(vote));
+            self.execute_effects();
+            self.check();
+            self.complete_operation();
+        }
+    }
+
+    /// Responds to the last request, if that is a fetch. A snapshot has one part.
+    fn respond_as_leader(&mut self, leader_id: i32, epoch: i32) {
+        fn answer<T>(leader_id: i32, epoch: i32, body: T) -> Answer<T> {
+            let (error, leader_id) = (ErrorCode::None, Some(leader_id));
+            let partition = Some(PartitionAnswer { error, leader_id, epoch, body });
+            Answer { error, partition, nodes: Vec::new() }
+        }
+        let Some((correlation, request, ..)) = self.sent.last().cloned() else { return };
+        let response = match request {
+            Request::Fetch(_) => {
+                Response::Fetch(answer(leader_id, epoch, self.random_fetch_body()))
+            }
+            Request::FetchSnapshot(FetchSnapshotRequest { snapshot, position, .. }) => {
+                let bytes = Bytes::from_static(&[0]);
+                let body = FetchedSnapshot { snapshot, size: position + 1, position, bytes };
+                Response::FetchSnapshot(answer(leader_id, epoch, body))
+            }
+            _ => return,
+        };
+        self.sent.pop();
+        self.replica.handle_response(correlation, response, &mut self.input, self.now);
+    }
+
     fn pass_request(&mut self, header: &RequestHeader<'_>, request: &Request) {
         let id =
             self.new_request_id(Some(request.clone()), header.version, header.listener.clone());

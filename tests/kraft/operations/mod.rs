@@ -1,8 +1,9 @@
 //! Arbitrary inputs to one replica, decoded from bytes: arbitrary responses from peers, slow I/O, a
 //! clock that goes backwards, crashes. The invariants of a single replica are checked: nothing
 //! panics, the state in each message is durable, no vote or commit is rolled back, the log matches
-//! its `LogIndex`, every request gets one response, and an idle replica has a deadline. The calls that
-//! spare a host its own code give the results of that code.
+//! its `LogIndex`, every request gets one response, an idle replica has a deadline, and a voter without
+//! a leader starts an election in time. The calls that spare a host its own code give the results of
+//! that code.
 
 mod checks;
 mod disk;
@@ -98,17 +99,19 @@ struct Host<'a> {
 
 /// Feeds a replica the inputs that `bytes` encodes, then advances time until it is idle.
 pub(crate) fn run_input(bytes: &[u8]) {
-    let [by_api, by_value] = [false, true].map(|passes_values| run(bytes, passes_values));
+    let [by_api, by_value] =
+        [false, true].map(|passes_values| run(bytes, passes_values, Host::step));
     for index in 0..by_api.len().max(by_value.len()) {
         assert_eq!(by_value.get(index), by_api.get(index), "`handle_request` has another effect");
     }
+    run(bytes, false, Host::step_with_leaders);
 }
 
-fn run(bytes: &[u8], passes_values: bool) -> Vec<ReplicaEffect> {
+fn run<'a>(bytes: &'a [u8], passes_values: bool, step: fn(&mut Host<'a>)) -> Vec<ReplicaEffect> {
     let mut host = Host::new(Input(bytes), passes_values);
     host.execute_effects();
     while !host.input.0.is_empty() && !host.is_stopped {
-        host.step();
+        step(&mut host);
         host.execute_effects();
         host.check();
     }
@@ -249,6 +252,16 @@ impl<'a> Host<'a> {
             29..31 if self.replica.role() == ReplicaRole::Leader => self.receive_request(),
             _ => self.advance_time(),
         }
+    }
+
+    /// Arbitrary peers seldom get as far as a truncation or a snapshot that changes the voters.
+    fn step_with_leaders(&mut self) {
+        if self.input.boolean() { self.lead_replica() } else { self.step() }
+    }
+
+    fn is_log_change_pending(&self) -> bool {
+        let is_change = |it: &_| matches!(it, Completion::Truncated(_) | Completion::Installed(_));
+        self.completions.iter().any(is_change)
     }
 
     fn advance_time(&mut self) {
