@@ -348,6 +348,37 @@ fn a_regex_that_is_never_resolved_is_noticed() {
     assert_warned(&warnings, r#"waits_for="GroupCoordinator::resolved""#, 16_000);
 }
 
+/// The host may make these calls from a task that waits for slow I/O.
+#[test]
+fn a_host_that_has_made_a_call_once_is_not_told_that_it_lacks_it() {
+    const OFFERS: TopicId = TopicId::from_u128(2);
+    for (late, name) in [
+        (Omitted::Poll, "GroupCoordinator::poll"),
+        (Omitted::Resolved, "GroupCoordinator::resolved"),
+        (Omitted::ImageChanged, "GroupCoordinator::image_changed"),
+    ] {
+        for was_made in [false, true] {
+            let mut host = Host::new((!was_made).then_some(late));
+            let consumers = &mut [Consumer::modern("o.*")];
+            host.create_topic();
+            host.run(consumers, 10_000);
+            host.omitted = Some(late);
+            // The regex needs a new resolution, and the subscribed topic has changed.
+            let mut delta = ImageDelta::new(2);
+            delta.create_topic(OFFERS, "offers").add_partition(OFFERS, 0, &[1]);
+            host.apply(delta.add_partition(ORDERS, 1, &[1]));
+            // A consumer without a response sends nothing, so these calls make the checks.
+            let mut logged = Vec::new();
+            for _ in 0..10 {
+                logged.extend(host.run(consumers, 3_000).into_iter().map(|(_, event)| event));
+                logged.extend(warnings(|| host.call(GroupCoordinator::handle_timeout)));
+            }
+            let is_named = logged.iter().any(|it| it.contains(name));
+            assert_eq!(is_named, !was_made, "{late:?}: {logged:#?}");
+        }
+    }
+}
+
 #[test]
 fn a_host_whose_process_is_paused_gets_no_warning() {
     let mut host = Host::new(None);
