@@ -131,10 +131,11 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     // Bind before the logs are loaded, to report a port that is in use at once.
     let mut sockets = Vec::new();
     for listener in &args.listeners().all {
-        sockets.push(BoundSocket::bind(listener.source, &listener.address)?);
+        let socket = BoundSocket::bind_after(&mut sockets, listener.source, &listener.address)?;
+        sockets.push(socket);
     }
     let metrics_socket = match &args.metrics {
-        Some(address) => Some(BoundSocket::bind("--metrics", address)?),
+        Some(address) => Some(BoundSocket::bind_after(&mut sockets, "--metrics", address)?),
         None => None,
     };
     let broker = Arc::new(Broker::new(args).map_err(|error| format!("cannot start: {error}"))?);

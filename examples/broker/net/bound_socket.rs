@@ -8,7 +8,7 @@ use std::fmt::Display;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use tokio::net::{TcpListener, TcpSocket};
-use tracing::info;
+use tracing::{info, warn};
 
 const BACKLOG: u32 = 1_024;
 /// Whether `SO_REUSEADDR` is needed for a port that has connections in `TIME_WAIT`. On Windows it
@@ -28,7 +28,7 @@ pub(crate) struct BoundSocket {
 impl BoundSocket {
     /// Binds to each address of `HOST:PORT` that is available. An empty host is every interface, of
     /// both IP versions if the machine has IPv6.
-    pub(crate) fn bind(option: &'static str, name: &str) -> Result<Self, String> {
+    fn bind(option: &'static str, name: &str) -> Result<Self, String> {
         let bound = match name.strip_prefix(':').map(str::parse::<u16>) {
             Some(Ok(port)) if cfg!(windows) => Self::bind_to(option, (Ipv4Addr::UNSPECIFIED, port)),
             Some(Ok(port)) => Self::bind_to(option, (Ipv6Addr::UNSPECIFIED, port))
@@ -36,6 +36,22 @@ impl BoundSocket {
             _ => Self::bind_to(option, name),
         };
         bound.map_err(|error| message(option, name, &error))
+    }
+
+    /// Like [`bind`](Self::bind). Those of `earlier` that have the same port keep only their first
+    /// address, so that `localhost` can be `::1` for one listener, beside another at `127.0.0.1`.
+    pub(crate) fn bind_after(
+        earlier: &mut [Self],
+        option: &'static str,
+        name: &str,
+    ) -> Result<Self, String> {
+        let port = name.rsplit(':').next().and_then(|it| it.parse().ok());
+        for other in earlier.iter_mut().filter(|it| Some(it.address.port()) == port) {
+            for (address, _) in other.sockets.drain(1..) {
+                warn!("{} does not open {address} too: {name} has the same port", other.option);
+            }
+        }
+        Self::bind(option, name)
     }
 
     fn bind_to(option: &'static str, name: impl ToSocketAddrs) -> io::Result<Self> {
@@ -101,6 +117,19 @@ mod tests {
             connections.push((client, listener.accept().await.unwrap()));
             assert!(BoundSocket::bind("--listen", &name).is_err());
         }
+    }
+
+    #[tokio::test]
+    async fn a_name_leaves_its_further_addresses_to_a_later_listener_on_its_port() {
+        let found = [2, 1].map(|last| SocketAddr::from(([127, 0, 0, last], 0)));
+        let mut earlier = [(); 2].map(|()| BoundSocket::bind_to("listeners", &found[..]).unwrap());
+        let first = earlier[0].address;
+        let further = SocketAddr::new(found[1].ip(), first.port());
+        let later = BoundSocket::bind_after(&mut earlier, "listeners", &further.to_string());
+        assert_eq!(later.unwrap().address, further);
+        assert_eq!(earlier.each_ref().map(|it| it.sockets.len()), [1, 2]);
+        let in_use = BoundSocket::bind_after(&mut earlier, "listeners", &first.to_string());
+        assert!(in_use.unwrap_err().contains("in use"));
     }
 
     #[tokio::test]
