@@ -107,7 +107,8 @@ fn remove_producer(request: &mut ProduceRequest) {
 }
 
 fn response(error: ErrorCode) -> ProduceResponse {
-    let partition = PartitionProduceResponse::default().with_error_code(error.code());
+    let partition =
+        PartitionProduceResponse::default().with_error_code(error.code()).with_base_offset(-1);
     let topic = TopicProduceResponse::default().with_partition_responses(vec![partition]);
     ProduceResponse::default().with_responses(vec![topic])
 }
