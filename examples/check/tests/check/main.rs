@@ -14,6 +14,7 @@ mod bad_input;
 mod commands;
 #[cfg(unix)]
 mod mistakes;
+#[cfg_attr(not(unix), allow(dead_code, reason = "those two modules use the rest"))]
 mod proxy;
 mod right_brokers;
 
