@@ -5,7 +5,7 @@
 //! stores no group, so after a restart the members join again. `main` plays two consumers.
 //!
 //! The broker must be the only coordinator of its groups. Groups of the consumer protocol (KIP-848)
-//! also need the broker's topics: see `examples/group`. This coordinator hears of no topic, so your
+//! also need the broker's topics: see `examples/group`. This coordinator gets no topics, so your
 //! store must drop the offsets of a deleted one, or consumers skip records when it is created again.
 //!
 //! `cargo run --example membership`
