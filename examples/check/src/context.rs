@@ -73,7 +73,12 @@ impl Context {
 
     /// The end of a wait that begins now.
     pub(crate) fn deadline(&self) -> Instant {
-        self.end.get().min(Instant::now() + PATIENCE)
+        self.at_latest(Instant::now() + PATIENCE)
+    }
+
+    /// This time, or the end of the scenario's time if that is earlier.
+    pub(crate) fn at_latest(&self, time: Instant) -> Instant {
+        self.end.get().min(time)
     }
 
     /// The error of a wait that has reached its deadline.
@@ -119,7 +124,7 @@ impl Context {
     /// Gives the step only a moment for all its waits.
     pub(crate) fn briefly<T>(&self, step: impl FnOnce() -> Result<T>) -> Result<T> {
         let end = self.end.get();
-        self.end.set(end.min(Instant::now() + MOMENT));
+        self.end.set(self.at_latest(Instant::now() + MOMENT));
         let result = step();
         self.end.set(end);
         result

@@ -17,7 +17,7 @@ use clap::{Parser, error::ErrorKind};
 use std::process::ExitCode;
 
 /// Checks as a client whether a Kafka broker gets idempotent producers, fetch sessions and groups
-/// right. Each failure names the step of a guide that repairs it.
+/// right. For each mistake it names the step of a guide that repairs it.
 ///
 /// Use a broker whose data may be lost. The checks send invalid requests, and create and delete
 /// topics and groups, whose names begin with `check-`. There is no TLS and no SASL.

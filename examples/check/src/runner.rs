@@ -170,13 +170,18 @@ impl Runner<'_> {
         self.end += start.elapsed();
     }
 
-    fn clean_up(&self) {
+    fn clean_up(&mut self) {
         let context = self.context("", self.end);
-        let remove = || client::remove(&context, &self.resources);
         // Retries would only delay the result. After a failed command too, the broker may be down.
         let is_down = self.is_broker_gone || self.failed_command.is_some();
-        let result = if is_down { remove() } else { context.retry(remove) };
-        if let Err(problem) = result {
+        let remove = |resources: Vec<Resource>| {
+            let attempt = || client::remove(&context, &resources);
+            if is_down { attempt() } else { context.retry(attempt) }
+        };
+        let (groups, topics) =
+            self.resources.drain(..).partition(|it| matches!(it, Resource::Group(_)));
+        // Groups go first, since some brokers delete more than the topic that a request names.
+        if let Err(problem) = remove(groups).and(remove(topics)) {
             let text = format!("topics or groups named {}-* stay: {problem}", self.id);
             report::note("note", &text);
         }

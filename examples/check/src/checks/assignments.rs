@@ -73,7 +73,8 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a subscription to a pattern, and after a restart a topic that matches it",
         expected: "that topic to be assigned",
         harm: "After a restart, a consumer with a pattern misses new topics",
-        repair: "steps 3 and 5: pass the wall clock, and an offset that rises across restarts",
+        repair: "steps 3 and 5: if group-pattern-new-topic passes, pass the wall clock, \
+                 and an offset that rises across restarts",
         run: |context| assign_new_match(context, || context.run(Command::Restart)),
     },
     Check {

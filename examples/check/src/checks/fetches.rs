@@ -125,9 +125,9 @@ fn require_end_of_wait(context: &Context, change: impl FnOnce(&mut Log<'_>) -> R
     let start = Instant::now();
     _ = connection.send_fetch(&Fetch { max_wait: LONG_WAIT, ..log.fetch_from_end() })?;
     // This lets the fetch arrive first. If it does not, the check passes.
-    connection.responds_within(Duration::from_millis(500));
+    connection.responds_within(Duration::from_millis(500))?;
     change(&mut log)?;
-    connection.responds_within(LONG_WAIT);
+    connection.responds_within(LONG_WAIT)?;
     require_before_timeout(start)
 }
 

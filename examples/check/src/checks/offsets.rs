@@ -229,7 +229,7 @@ fn commit_while_writes_fail(context: &Context, group: &Group<'_>, topic: &Topic)
     let mut connection = group.connect()?;
     context.run(Command::FailWrites)?;
     let pending = group.send_commit(&mut connection, &Committer::NO_MEMBER, topic, 2);
-    let was_held = !connection.responds_within(hold_time);
+    let was_held = !connection.responds_within(hold_time)?;
     context.run(Command::ResumeWrites)?;
     match pending.and_then(|pending| connection.commit_error(&pending)) {
         Ok(None) => Ok(if was_held { Commit::Held } else { Commit::Acknowledged }),

@@ -143,7 +143,7 @@ pub(super) const CHECKS: &[Check] = &[
             let mut connection = context.retry(|| Connection::open(context, &context.address))?;
             context.run(Command::FailWrites)?;
             let pending = connection.ask_for_id();
-            connection.responds_within(hold_time);
+            connection.responds_within(hold_time)?;
             context.run(Command::ResumeWrites)?;
             // An error assigns no id.
             let assigned = pending.and_then(|pending| connection.id_and_epoch(&pending));
@@ -219,7 +219,7 @@ fn fail_writes<'a>(log: &mut Log<'a>, batches: &[&Batch]) -> Result<Vec<Write<'a
     let mut sent = Vec::new();
     for (mut connection, batch) in connections.into_iter().zip(batches) {
         let in_flight = connection.send_batch(&log.partition, batch)?;
-        let was_held = !connection.responds_within(hold_time);
+        let was_held = !connection.responds_within(hold_time)?;
         sent.push((connection, in_flight, was_held));
     }
     context.run(Command::ResumeWrites)?;

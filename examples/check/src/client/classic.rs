@@ -123,8 +123,12 @@ impl State {
                 self.phase = Phase::Joining(connection.send(version, &self.join_request()?)?);
                 return self.step(connection);
             }
-            Phase::Joining(_) if !is_ready() => return Ok(Some("no response to JoinGroup".into())),
-            Phase::Syncing(_) if !is_ready() => return Ok(Some("no response to SyncGroup".into())),
+            Phase::Joining(_) if !is_ready()? => {
+                return Ok(Some("no response to JoinGroup".into()));
+            }
+            Phase::Syncing(_) if !is_ready()? => {
+                return Ok(Some("no response to SyncGroup".into()));
+            }
             Phase::Joining(pending) => {
                 let response = connection.receive(pending)?;
                 if response.error_code == 0 {

@@ -133,10 +133,17 @@ impl<'a> Connection<'a> {
     }
 
     /// Whether a response begins to arrive within this time, or the connection ends.
-    pub(crate) fn responds_within(&self, time: Duration) -> bool {
-        let deadline = self.context.deadline().min(Instant::now() + time);
+    pub(crate) fn responds_within(&self, time: Duration) -> Result<bool> {
+        let wanted = Instant::now() + time;
+        let deadline = self.context.at_latest(wanted);
         let timeout = self.stream.set_read_timeout(Some(time_until(deadline)));
-        !timeout.and_then(|()| self.stream.peek(&mut [0])).is_err_and(|it| is_timeout(&it))
+        let peeked = timeout.and_then(|()| self.stream.peek(&mut [0]));
+        let is_silent = peeked.is_err_and(|it| is_timeout(&it));
+        // A wait that was cut short must not decide a verdict.
+        if is_silent && deadline < wanted {
+            return Err(self.context.timed_out(deadline, "no response"));
+        }
+        Ok(!is_silent)
     }
 
     pub(super) fn receive<R: Request>(&mut self, pending: &Pending<R>) -> Result<R::Response> {
@@ -228,4 +235,31 @@ fn decode<R: Request>(mut body: Bytes, pending: &Pending<R>) -> Result<R::Respon
 fn undecodable<R: Request>(pending: &Pending<R>, problem: impl Display) -> Error {
     let request = format!("{:?} {}", R::KEY, pending.version);
     Error::Undecodable(format!("a response to {request} that cannot be decoded: {problem}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::TcpListener;
+
+    #[test]
+    fn a_wait_that_the_end_of_the_run_cuts_short_skips_its_check() -> io::Result<()> {
+        let silent = TcpListener::bind("127.0.0.1:0")?;
+        for (seconds_left, is_cut_short) in [(0, true), (3600, false)] {
+            let end = Instant::now() + Duration::from_secs(seconds_left);
+            let context = &Context::new("", String::new(), end, mpsc::channel().0);
+            let stream = TcpStream::connect(silent.local_addr()?)?;
+            let connection =
+                Connection { context, versions: Versions::default(), stream, correlation_id: 0 };
+            let result = connection.responds_within(Duration::from_millis(10));
+            assert!(
+                matches!(
+                    (&result, is_cut_short),
+                    (Err(Error::Skipped(_)), true) | (Ok(false), false)
+                ),
+                "{result:?}"
+            );
+        }
+        Ok(())
+    }
 }

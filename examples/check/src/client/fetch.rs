@@ -5,11 +5,11 @@ use super::{Connection, Log, Partition, topic_name};
 use crate::error::{Error, Result, success};
 use bytes::{Buf, Bytes};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
-use kafka_protocol::messages::fetch_response::FetchableTopicResponse;
-use kafka_protocol::messages::{ApiKey, FetchRequest};
+use kafka_protocol::messages::{ApiKey, FetchRequest, TopicName};
 use kafka_protocol::records::{Compression, RecordBatchDecoder};
 use std::ops::RangeInclusive;
 use std::time::Duration;
+use uuid::Uuid;
 
 const FIRST_WITH_SESSIONS: i16 = 7;
 const FIRST_WITH_TOPIC_IDS: i16 = 13;
@@ -101,8 +101,9 @@ pub(crate) struct Record {
 
 /// What a response has of one partition.
 pub(crate) struct Part {
-    /// The topic, without its partitions. Its name or its id is empty, by the version.
-    topic: FetchableTopicResponse,
+    /// The name or the id is empty, by the version.
+    topic: TopicName,
+    topic_id: Uuid,
     index: i32,
     pub(crate) error_code: i16,
     pub(crate) high_watermark: i64,
@@ -117,10 +118,10 @@ pub(crate) struct Fetched {
 
 impl Fetched {
     pub(crate) fn part(&self, Partition { topic, index }: &Partition) -> Option<&Part> {
-        let is_topic = |it: &FetchableTopicResponse| {
+        let is_topic = |it: &Part| {
             it.topic.0 == *topic.name || (it.topic_id == topic.id && !topic.id.is_nil())
         };
-        self.parts.iter().find(|it| it.index == *index && is_topic(&it.topic))
+        self.parts.iter().find(|it| it.index == *index && is_topic(it))
     }
 
     pub(crate) fn records(&self, partition: &Partition) -> &[Record] {
@@ -154,10 +155,11 @@ impl Connection<'_> {
     fn fetched(&mut self, pending: &Pending<FetchRequest>) -> Result<Fetched> {
         let response = self.receive(pending)?;
         let mut parts = Vec::new();
-        for mut topic in response.responses {
-            for partition in std::mem::take(&mut topic.partitions) {
+        for topic in response.responses {
+            for partition in topic.partitions {
                 parts.push(Part {
-                    topic: topic.clone(),
+                    topic: topic.topic.clone(),
+                    topic_id: topic.topic_id,
                     index: partition.partition_index,
                     error_code: partition.error_code,
                     high_watermark: partition.high_watermark,

@@ -29,6 +29,8 @@ use kafka_protocol::protocol::StrBytes;
 
 /// The `timeout_ms` of requests.
 const TIMEOUT_MS: i32 = 30_000;
+/// The first version of `Metadata` that can ask for a topic without creating it.
+const FIRST_WITHOUT_CREATION: i16 = 4;
 
 /// The broker that a request goes to.
 #[derive(Clone)]
@@ -111,16 +113,11 @@ pub(crate) fn brokers(context: &Context) -> Result<Vec<String>> {
 /// else the first other one.
 pub(crate) fn remove(context: &Context, resources: &[Resource]) -> Result {
     let mut result = Ok(());
-    // Groups go first, since some brokers delete more than the topic that a request names.
-    let groups = resources.iter().filter_map(|resource| match resource {
-        Resource::Group(name) => Some(group::delete(context, name)),
-        Resource::Topic(_) => None,
-    });
-    let topics = resources.iter().filter_map(|resource| match resource {
-        Resource::Topic(name) => Some(topics::delete(context, name)),
-        Resource::Group(_) => None,
-    });
-    for deleted in groups.chain(topics) {
+    for resource in resources {
+        let deleted = match resource {
+            Resource::Group(name) => group::delete(context, name),
+            Resource::Topic(name) => topics::delete(context, name),
+        };
         if let Err(Error::Retriable(_)) = deleted {
             return deleted;
         }
@@ -139,7 +136,7 @@ fn metadata(
     let topics = topic.map(|it| MetadataRequestTopic::default().with_name(Some(topic_name(it))));
     let request = MetadataRequest::default()
         .with_topics(Some(topics.into_iter().collect()))
-        .with_allow_auto_topic_creation(creates || version < 4);
+        .with_allow_auto_topic_creation(creates || version < FIRST_WITHOUT_CREATION);
     connection.call(version, &request)
 }
 

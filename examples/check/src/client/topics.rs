@@ -1,6 +1,9 @@
 //! Creates, finds and deletes the topics of a check.
 
-use super::{Client, Connection, TIMEOUT_MS, Target, address_of, brokers, metadata, topic_name};
+use super::{
+    Client, Connection, FIRST_WITHOUT_CREATION, TIMEOUT_MS, Target, address_of, brokers, metadata,
+    topic_name,
+};
 use crate::context::{Context, Event, Resource};
 use crate::error::{Error, Result, entry, success};
 use kafka_protocol::ResponseError::{TopicAlreadyExists, UnknownTopicOrPartition};
@@ -9,7 +12,8 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, MetadataResponse,
+    BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest,
+    MetadataResponse,
 };
 use std::ops::RangeInclusive;
 use uuid::Uuid;
@@ -66,11 +70,13 @@ impl Topic {
 
     /// Deletes the topic, and creates another one with its name.
     pub(crate) fn recreate(&self, context: &Context) -> Result<Self> {
-        self.delete(context)?;
         let mut client = Client::new(context, Target::Bootstrap);
+        // An older version creates the topic again, and has no id that would show the deletion.
+        client.retry(|it| it.version::<MetadataRequest>(FIRST_WITHOUT_CREATION..=i16::MAX))?;
+        self.delete(context)?;
         context.until("the deleted topic in the response to Metadata", || {
             let response = client.retry(|it| metadata(it, Some(&self.name), false))?;
-            // An old version of `Metadata` may create the topic again.
+            // Some brokers create the topic again in any version.
             Ok(listed(&response, &self.name).is_err_and(|it| matches!(it, Error::Retriable(_)))
                 || response.topics.iter().all(|it| it.topic_id != self.id))
         })?;
@@ -118,7 +124,7 @@ impl Partition {
     /// Creates two partitions that have the same leader, as a fetch session needs.
     pub(crate) fn pair(context: &Context) -> Result<[Self; 2]> {
         let count = i32::try_from(brokers(context)?.len() + 1).unwrap_or(i32::MAX);
-        let mut found: Vec<(Self, String)> = Vec::new();
+        let mut found: Vec<(Self, BrokerId)> = Vec::new();
         for _ in 0..MAX_TOPICS {
             let (topic, leaders) = create(context, &Topic::missing(context).name, count)?;
             for (index, leader) in leaders {
@@ -140,14 +146,14 @@ impl Partition {
         let response = metadata(connection, Some(&self.topic.name), false)?;
         let leaders = leaders(&response, listed(&response, &self.topic.name)?)?;
         let leader = leaders.into_iter().find(|(index, _)| *index == self.index);
-        leader.map(|(_, address)| address).ok_or_else(|| {
+        leader.and_then(|(_, node)| address_of(&response, node)).ok_or_else(|| {
             Error::Retriable(format!("a response to Metadata without partition {}", self.index))
         })
     }
 }
 
-/// The index of each partition, and the address of its leader.
-type Leaders = Vec<(i32, String)>;
+/// The index of each partition, and its leader.
+type Leaders = Vec<(i32, BrokerId)>;
 
 fn create(context: &Context, name: &str, partitions: i32) -> Result<(Topic, Leaders)> {
     let topic = CreatableTopic::default()
@@ -191,7 +197,8 @@ fn listed<'a>(response: &'a MetadataResponse, name: &str) -> Result<&'a Metadata
 
 fn leaders(response: &MetadataResponse, topic: &MetadataResponseTopic) -> Result<Leaders> {
     let leaders = topic.partitions.iter().map(|partition| {
-        Some((partition.partition_index, address_of(response, partition.leader_id)?))
+        let leader = response.brokers.iter().find(|it| it.node_id == partition.leader_id)?;
+        Some((partition.partition_index, leader.node_id))
     });
     let leaders = leaders.collect::<Option<Leaders>>().filter(|it| !it.is_empty());
     leaders.ok_or_else(|| Error::Retriable("a response to Metadata without a leader".into()))

@@ -131,6 +131,35 @@ fn an_offset_that_overflows_causes_no_panic() {
     assert_eq!((run.status, &*run.errors), (Some(1), ""), "{run:#?}");
 }
 
+/// Each response is below the limit, and would take a gigabyte if each partition had its own copy.
+#[test]
+#[cfg(target_os = "linux")]
+fn many_partitions_do_not_multiply_what_they_share() {
+    let long_host = Hook::after(|_, _: &MetadataRequest, response| {
+        let leader = response.brokers[0].clone().with_node_id(77.into());
+        response.brokers.push(leader.with_host("x".repeat(130_000).into()));
+        for topic in &mut response.topics {
+            let mut other = topic.partitions[0].clone().with_partition_index(1);
+            other = other.with_leader_id(77.into()).with_replica_nodes(vec![]);
+            topic.partitions.resize(6_000, other.with_isr_nodes(vec![]));
+        }
+    });
+    let many_tags = Hook::after(|_, _: &FetchRequest, response| {
+        let topic = &mut response.responses[0];
+        topic.unknown_tagged_fields.extend((0..16_000).map(|tag| (tag, Bytes::new())));
+        let other = topic.partitions[0].clone().with_partition_index(1).with_records(None);
+        topic.partitions.resize(2_000, other);
+    });
+    side_by_side([long_host, many_tags], |hook| {
+        let proxy = Proxy::start([hook]);
+        let limited = "ulimit -d 200000 && exec \"$0\" \"$1\" --only fetch-large-batch";
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", limited]).arg(crate::program().get_program()).arg(&proxy.address);
+        let run = Run::from(shell.output().unwrap());
+        assert_eq!(run.status, Some(0), "{run:#?}");
+    });
+}
+
 #[test]
 fn lasting_faults_end_a_check_with_one_escaped_line() {
     // No resolver is asked for a name with a zero byte.

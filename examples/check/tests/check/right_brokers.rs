@@ -88,8 +88,11 @@ fn cuts_batches() -> Hook {
 fn no_right_broker_fails() {
     let no_creation =
         with_versions(|key, _, newest| (key != ApiKey::CreateTopics).then_some(newest));
+    let always_creates =
+        with_versions(|key, _, newest| Some(if key == ApiKey::Metadata { 1 } else { newest }));
     let brokers = [
         ("oldest versions", oldest_versions(), ""),
+        ("each Metadata creates its topic", always_creates, "group"),
         ("slow", slow(), "group"),
         ("no CreateTopics", no_creation, "group"),
         ("lost responses", loses_responses(), "group"),
@@ -164,4 +167,14 @@ fn a_run_removes_its_own_topics_and_groups_and_no_others() {
     let [created, deleted, deleted_groups] = &*names.lock().unwrap();
     assert_eq!((created.len(), deleted_groups.len()), (6, 4));
     assert_eq!(created, deleted);
+}
+
+#[test]
+fn a_group_that_stays_does_not_keep_the_topics() {
+    let proxy = Proxy::start([Hook::after(|_, _: &DeleteGroupsRequest, response| {
+        response.results[0].error_code = ErrorCode::CoordinatorNotAvailable.code();
+    })]);
+    let run = Run::of(&[&proxy.address, "--only=group-commit"]);
+    assert!(run.status == Some(0) && run.errors.contains("COORDINATOR_NOT_AVAILABLE"), "{run:#?}");
+    assert_eq!(proxy.broker.request_count(ApiKey::DeleteTopics), 1);
 }

@@ -33,6 +33,9 @@ pub(super) fn cases() -> Vec<Case> {
         let regex = request.subscribed_topic_regex.as_ref();
         request.subscribed_topic_regex = regex.map(|it| format!("{it}.*").into());
     });
+    let stale_after_restart = Hook::after(|call, _: &ConsumerGroupHeartbeatRequest, response| {
+        response.assignment.take_if(|it| call.restarts() > 0 && size(it) > 1);
+    });
     let ignores_configs = Hook::after(|_, _: &IncrementalAlterConfigsRequest, response| {
         response.responses[0].error_code = 0;
     });
@@ -58,7 +61,7 @@ pub(super) fn cases() -> Vec<Case> {
         ("group-new-partition", assigns_at_most(1), unassigned),
         ("group-pattern-whole-name", any_start, "both topics"),
         ("group-pattern-new-topic", assigns_at_most(1), unassigned),
-        ("group-restart-pattern", assigns_at_most(1), unassigned),
+        ("group-restart-pattern", stale_after_restart, unassigned),
         ("group-config", ignores_configs, "the former interval"),
     ]
 }
@@ -90,8 +93,11 @@ fn offset_from_restart(restarts: usize, offset: i64) -> Hook {
 
 /// The coordinator misses each change of the metadata that gives a member further partitions.
 fn assigns_at_most(count: usize) -> Hook {
-    let size = |it: &Assignment| it.topic_partitions.iter().flat_map(|it| &it.partitions).count();
     Hook::after(move |_, _: &ConsumerGroupHeartbeatRequest, response| {
         response.assignment.take_if(|it| size(it) > count);
     })
+}
+
+fn size(assignment: &Assignment) -> usize {
+    assignment.topic_partitions.iter().flat_map(|it| &it.partitions).count()
 }
