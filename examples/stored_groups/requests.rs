@@ -72,6 +72,7 @@ pub(crate) fn start(
     env: &mut GroupEnv<'_>,
 ) -> Step {
     let version = header.request_api_version;
+    // Unlike Kafka, this would shorten an IPv6 address.
     let host = &format!("/{client}");
     let client = GroupClient { id: header.client_id.as_deref().unwrap_or_default(), host };
     match body {

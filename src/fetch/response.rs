@@ -33,6 +33,9 @@ impl Reported {
 /// reported value. After an error the stored high watermark is -1, so that the first read without
 /// an error is included too (KIP-227). Kafka: `CachedPartition.maybeUpdateResponseData`.
 ///
+/// `reported` belongs to one session. If several nodes serve that session, they must share it, and
+/// accept each session epoch only once.
+///
 /// ```
 /// use kafka_coordination::fetch::{PartitionRead, Reported, Slot, inclusion};
 ///
@@ -91,7 +94,8 @@ pub enum Retention {
 /// Returns why the next fetch has to read a partition even if the host does not mark it as changed.
 /// `reported` holds the partition's reported offsets after the response to `read`.
 ///
-/// `None` means that another read would find nothing to report unless the partition changes.
+/// `None` means that another read would find nothing to report unless the partition changes. That
+/// includes a change by another node, which the host must notice too.
 ///
 /// ```
 /// use kafka_coordination::fetch::{PartitionRead, Reported, Retention, Slot, inclusion, retention};

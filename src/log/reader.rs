@@ -73,7 +73,8 @@ pub enum SegmentError<E> {
 
 impl<E> SegmentError<E> {
     /// Kafka's error code: `UNSUPPORTED_FOR_MESSAGE_FORMAT` for the formats 0 and 1, and otherwise
-    /// `KAFKA_STORAGE_ERROR`.
+    /// `KAFKA_STORAGE_ERROR`. Java's consumer retries that in silence, so respond to the fetch of a
+    /// damaged batch with `CORRUPT_MESSAGE` instead.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::Batch { error: RecordBatchError::Magic { magic: 0 | 1 }, .. } => {

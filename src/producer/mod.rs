@@ -105,8 +105,8 @@
 //! | mistake | result |
 //! | --- | --- |
 //! | A batch gets a retriable error, and `refuse` is not called. | The next batch of a new producer is stored in its place, and librdkafka reports both as delivered. The recommended config prevents that only in a log that has never had a record. |
-//! | `refuse` is called for a write that may have succeeded, and the state is kept. | The retry is stored twice. |
 //! | The connection stays open after a retriable error that no state remembers, as [Refusals](#refusals) lists. | The same. |
+//! | `refuse` is called for a write that may have succeeded, and the state is kept. | The retry is stored twice. |
 //! | Only some batches are not committed, as when a task is cancelled after its write, or a replay stops early. | Their retries are stored twice. |
 //! | A replay does not end with `set_map_end_offset`, and the host [checks batches at the map end offset](#storage-that-assigns-offsets). | A log that retention has emptied counts as new. A producer that goes on gets `OUT_OF_ORDER_SEQUENCE_NUMBER`, and librdkafka fails. |
 //! | A replay skips the batch that contains the log start offset. | Its transaction is forgotten, and `read_committed` consumers get its records even if it is aborted. |

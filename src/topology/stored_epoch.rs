@@ -319,6 +319,8 @@ pub enum Mark {
 
 /// Returns the barrier to write before a plugin call. `group` is the latest state of the group, or
 /// `None` if there is no such streams group. Kafka: `GroupMetadataManager.markTopologyUncertain`.
+///
+/// Only the group's one coordinator may act on it. A barrier does not order the plugin calls of two nodes.
 #[doc(alias = "markTopologyUncertain")]
 pub const fn mark(group: Option<&StreamsGroup>, caller: Caller) -> Mark {
     let Some(group) = group else {

@@ -247,6 +247,9 @@ pub(super) fn check_producer(
 /// Decides the state transition for `EndTxn`. When the change is committed, respond to the client,
 /// send the markers, and then write what [`decide_completion`] returns. O(1).
 ///
+/// If several nodes serve a transactional id, write the change only if `entry` is still stored.
+/// Otherwise one can commit the transaction while another aborts it.
+///
 /// # Errors
 /// [`TransactionError`], and the request changes nothing.
 #[inline]

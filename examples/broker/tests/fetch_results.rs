@@ -7,6 +7,7 @@ use crate::args::Args;
 use crate::self_test::client::{Client, TestTopic, batch};
 use crate::storage::disk::injection::{self, Fault, PAGE_CACHE, PageCache};
 use bytes::Bytes;
+use kafka_coordination::ErrorCode;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use std::fs;
@@ -36,7 +37,7 @@ async fn append(client: &mut Client, topic: &TestTopic, count: usize, value_byte
 #[tokio::test]
 async fn a_damaged_batch_is_corrupt_and_a_failed_read_is_retriable() {
     let directory = Directory::new("damaged-fetch").unwrap();
-    let (_broker, mut client, topic) =
+    let (broker, mut client, topic) =
         start(&format!("--data-dir {}", directory.path().display())).await;
     let size = append(&mut client, &topic, 3, 10).await;
     let path = directory.path().join(format!("{}-0/00000000000000000000.log", &*topic.name));
@@ -55,6 +56,9 @@ async fn a_damaged_batch_is_corrupt_and_a_failed_read_is_retriable() {
     }
     fs::write(&path, &intact[..size - 1]).unwrap();
     assert_eq!(fetch(&mut client, &topic, 0).await, (CORRUPT_MESSAGE, 0));
+    let topics = broker.broker.topics();
+    let found = topics.partition(&topic.name, 0).unwrap().find_timestamp(None);
+    assert_eq!(found.map_err(ErrorCode::code), Err(CORRUPT_MESSAGE));
     let mut member = Member::connect(client.address().unwrap(), "member", &topic).await;
     assert_eq!(member.send(600_000, None).await.error_code, CORRUPT_MESSAGE);
 

@@ -38,6 +38,10 @@ pub struct MemberTarget<'a> {
 /// once for consecutive partitions of a topic. `is_free` returns whether no member owns a
 /// partition. O(partitions of the member); allocates only the new assignment.
 ///
+/// The host stores the result before it responds. It also removes a member whose session or rebalance
+/// timeout has passed, or that member keeps its partitions. Calls for one group must not overlap,
+/// also on different nodes, or two members get the same free partition.
+///
 /// ```
 /// use kafka_coordination::group::{CurrentAssignment, MemberState, MemberTarget, reconcile};
 /// use kafka_coordination::{TopicId, TopicIdPartition};

@@ -40,6 +40,9 @@ pub enum Holder {
 ///
 /// `holder` returns where other members hold a task. It may count this member too.
 ///
+/// The host stores the result, expires members, and makes one call at a time for a group, as for
+/// [a consumer](crate::group::reconcile).
+///
 /// ```
 /// use kafka_coordination::group::MemberState;
 /// use kafka_coordination::group::streams::{
