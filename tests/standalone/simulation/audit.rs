@@ -121,7 +121,7 @@ struct Audit<'a> {
     /// A copy, since what this broker decides does not hold for the real store.
     ledger: Ledger,
     dice: &'a Dice,
-    /// Whether a read may get `KAFKA_STORAGE_ERROR`.
+    /// Whether a read may get `CORRUPT_MESSAGE`.
     may_fail: bool,
 }
 
@@ -193,7 +193,7 @@ impl Audit<'_> {
     fn has_failed(&self, code: i16) -> bool {
         let code = error(code);
         assert!(
-            code == ErrorCode::None || code == ErrorCode::KafkaStorageError && self.may_fail,
+            code == ErrorCode::None || code == ErrorCode::CorruptMessage && self.may_fail,
             "{code}"
         );
         code != ErrorCode::None

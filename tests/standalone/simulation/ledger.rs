@@ -5,7 +5,8 @@
 
 use super::policy::{DELETE_RETENTION_MS, Limits, Policy};
 use super::records::{Record, records};
-use crate::client::{batches, committed_batches};
+use crate::client::{batches, committed_batches, error};
+use kafka_coordination::ErrorCode;
 use kafka_coordination::producer::TimestampType;
 use kafka_coordination::wire::kafka_protocol::messages::fetch_response::PartitionData;
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,6 +102,8 @@ pub(super) struct Ledger {
     pub(super) time: i64,
     /// The wall times before and after each jump back.
     setbacks: Vec<(i64, i64)>,
+    /// Whether the simulation has damaged a write in the store.
+    pub(super) has_lost_write: bool,
     /// The rare states that clients have seen.
     pub(super) reached: BTreeSet<&'static str>,
 }
@@ -117,8 +120,19 @@ impl Ledger {
             last_number: 0,
             time,
             setbacks: Vec::new(),
+            has_lost_write: false,
             reached: BTreeSet::new(),
         }
+    }
+
+    /// The error of a fetch. Java's consumer throws `CORRUPT_MESSAGE`, so no race or outage may cause it.
+    pub(super) fn fetch_error(&mut self, data: &PartitionData) -> ErrorCode {
+        let code = error(data.error_code);
+        if code == ErrorCode::CorruptMessage {
+            assert!(self.has_lost_write, "an intact batch is reported as corrupt");
+            self.reached.insert("corrupt batch");
+        }
+        code
     }
 
     pub(super) fn set_time(&mut self, time: i64) {

@@ -329,6 +329,7 @@ fn what_clients_report_is_what_is_stored() {
         "task in steps",
         "clock set ahead",
         "clock set back",
+        "corrupt batch",
         "damage",
         "kill at a request",
         "kill at a compaction",

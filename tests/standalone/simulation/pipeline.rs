@@ -18,7 +18,9 @@ pub(super) const RECORDS: usize = 2 * BATCH_RECORDS * BATCHES as usize;
 async fn read(client: Client<'_>, id: LogId, offset: i64) -> Vec<(i64, String)> {
     let request = fetch(client.name(id.0), &[(id.1, offset)]).with_isolation_level(1);
     let request = request.with_max_wait_ms(300).with_max_bytes(200);
-    let response = client.link.retry(FETCH, request, |it| it.responses[0].partitions[0].error_code);
+    let response = client.link.retry(FETCH, request, |it| {
+        client.ledger().fetch_error(&it.responses[0].partitions[0]).code()
+    });
     let data = &response.await.unwrap().responses[0].partitions[0];
     client.ledger().fetched(id, offset, data);
     let mut records = committed_records(data);
@@ -122,8 +124,12 @@ pub(super) async fn consume(client: Client<'_>, values: &mut [Vec<String>; PARTI
         for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
             let partition = data.partition_index;
             let index = usize::try_from(partition).unwrap();
-            match error(data.error_code) {
-                ErrorCode::UnknownTopicOrPartition | ErrorCode::KafkaStorageError => {
+            let code = client.ledger().fetch_error(data);
+            match code {
+                // The application tries again until an operator has restored the damaged write.
+                ErrorCode::UnknownTopicOrPartition
+                | ErrorCode::KafkaStorageError
+                | ErrorCode::CorruptMessage => {
                     link.sleep(RETRY_BACKOFF_MS).await;
                     continue;
                 }

@@ -233,7 +233,8 @@ async fn read_once(client: Client<'_>, id: LogId, offset: i64) {
     request.topics[0].topic_id = topic.id.unwrap();
     let response = client.link.call(BY_TOPIC_ID, request).await;
     let data = &response.responses[0].partitions[0];
-    match error(data.error_code) {
+    let code = client.ledger().fetch_error(data);
+    match code {
         ErrorCode::None if level == 0 => client.ledger().fetched_uncommitted(id, offset, data),
         ErrorCode::None => _ = client.ledger().fetched(id, offset, data),
         ErrorCode::OffsetOutOfRange => {

@@ -326,6 +326,7 @@ impl<'a> World<'a> {
             }
         } else if self.has_broker_fault(1_500) && self.store.lose_write(self.dice) {
             self.reach("damaged write");
+            self.ledger.borrow_mut().has_lost_write = true;
             self.repair_ms = FAULTY_MS.min(self.now_ms() + i64::from(self.dice.below(8_000)));
             if redundant_folders(&self.store.objects).contains(&"index/") && !self.dice.one_in(4) {
                 self.store.objects.retain(|name, _| !name.starts_with("index/"));
