@@ -181,7 +181,9 @@ impl Runner<'_> {
         let (groups, topics) =
             self.resources.drain(..).partition(|it| matches!(it, Resource::Group(_)));
         // Groups go first, since some brokers delete more than the topic that a request names.
-        if let Err(problem) = remove(groups).and(remove(topics)) {
+        let groups_removed = remove(groups);
+        let topics_removed = remove(topics);
+        if let Err(problem) = groups_removed.and(topics_removed) {
             let text = format!("topics or groups named {}-* stay: {problem}", self.id);
             report::note("note", &text);
         }
