@@ -104,3 +104,20 @@ impl Backoffs {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::topic::TopicId;
+
+    #[test]
+    fn a_failure_of_the_storage_is_reported_after_exactly_30_seconds() {
+        let position = (TopicIdPartition::new(TopicId::from_u128(1), 0), 0);
+        let mut backoffs = Backoffs::default();
+        let errors = [0, 29_999, 30_000].map(|ms| {
+            let [read_start, now] = [0, ms].map(Monotonic::from_millis);
+            backoffs.failed(position, ReadFailure::Storage, read_start, now).error
+        });
+        assert_eq!(errors, [None, None, Some(ErrorCode::KafkaStorageError)]);
+    }
+}
