@@ -25,7 +25,7 @@ const CLIENT_ID: &str = env!("CARGO_PKG_NAME");
 
 /// The versions that a broker lists.
 #[derive(Default)]
-pub(crate) struct Versions(Vec<ApiVersion>);
+pub(crate) struct Versions(pub(super) ApiVersionsResponse);
 
 impl Versions {
     /// The versions in `wanted` that the broker has. Without any, the check is skipped.
@@ -34,7 +34,7 @@ impl Versions {
         key: ApiKey,
         wanted: RangeInclusive<i16>,
     ) -> Result<RangeInclusive<i16>> {
-        let Some(listed) = self.0.iter().find(|it| it.api_key == key as i16) else {
+        let Some(listed) = self.0.api_keys.iter().find(|it| it.api_key == key as i16) else {
             return Err(Error::Skipped(format!("the broker has no {key:?}")));
         };
         let ApiVersion { min_version: min, max_version: max, .. } = *listed;
@@ -93,7 +93,7 @@ impl<'a> Connection<'a> {
             decode(body, &pending)?
         };
         success("ApiVersions", response.error_code)?;
-        Ok(Versions(response.api_keys))
+        Ok(Versions(response))
     }
 
     /// The highest version in `wanted` that both sides have.

@@ -5,6 +5,7 @@ use super::{Connection, Log, Partition, topic_name};
 use crate::error::{Error, Result, success};
 use bytes::{Buf, Bytes};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use kafka_protocol::messages::fetch_response::AbortedTransaction;
 use kafka_protocol::messages::{ApiKey, FetchRequest, TopicName};
 use kafka_protocol::records::{Compression, RecordBatchDecoder};
 use std::ops::RangeInclusive;
@@ -97,6 +98,10 @@ impl Fetch {
 pub(crate) struct Record {
     pub(crate) offset: i64,
     pub(crate) value: String,
+    /// The id of its producer, if it is part of a transaction.
+    pub(super) transaction: Option<i64>,
+    /// The key, if it is a control record. Applications do not get those.
+    pub(super) control_key: Option<Bytes>,
 }
 
 /// What a response has of one partition.
@@ -107,7 +112,10 @@ pub(crate) struct Part {
     index: i32,
     pub(crate) error_code: i16,
     pub(crate) high_watermark: i64,
-    records: Vec<Record>,
+    pub(crate) last_stable_offset: i64,
+    pub(super) aborted_transactions: Vec<AbortedTransaction>,
+    pub(super) records: Vec<Record>,
+    pub(super) control_records: Vec<Record>,
 }
 
 pub(crate) struct Fetched {
@@ -157,13 +165,18 @@ impl Connection<'_> {
         let mut parts = Vec::new();
         for topic in response.responses {
             for partition in topic.partitions {
+                let decoded = decode_records(partition.records.unwrap_or_default())?.into_iter();
+                let (control_records, records) = decoded.partition(|it| it.control_key.is_some());
                 parts.push(Part {
                     topic: topic.topic.clone(),
                     topic_id: topic.topic_id,
                     index: partition.partition_index,
                     error_code: partition.error_code,
                     high_watermark: partition.high_watermark,
-                    records: decode_records(partition.records.unwrap_or_default())?,
+                    last_stable_offset: partition.last_stable_offset,
+                    aborted_transactions: partition.aborted_transactions.unwrap_or_default(),
+                    records,
+                    control_records,
                 });
             }
         }
@@ -186,9 +199,11 @@ fn decode_records(mut bytes: Bytes) -> Result<Vec<Record>> {
             return Err(Error::Skipped("the broker compresses what it stores".into()));
         }
         let decoded = RecordBatchDecoder::decode(&mut batch).map_err(undecodable)?.records;
-        records.extend(decoded.into_iter().filter(|it| !it.control).map(|record| Record {
+        records.extend(decoded.into_iter().map(|record| Record {
             offset: record.offset,
             value: String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned(),
+            transaction: record.transactional.then_some(record.producer_id),
+            control_key: record.control.then(|| record.key.unwrap_or_default()),
         }));
     }
     Ok(records)

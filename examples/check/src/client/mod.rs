@@ -45,6 +45,8 @@ enum Target {
         group: String,
         asking: String,
     },
+    /// The coordinator of this transactional id.
+    TransactionCoordinator(String),
 }
 
 /// A connection that follows its target.
@@ -89,7 +91,8 @@ impl<'a> Client<'a> {
                 address_of(&metadata, metadata.controller_id)
             }
             Target::Leader(partition) => Some(partition.leader(&mut connection)?),
-            Target::Coordinator { group, .. } => Some(coordinator(&mut connection, group)?),
+            Target::Coordinator { group, .. } => Some(coordinator(&mut connection, 0, group)?),
+            Target::TransactionCoordinator(id) => Some(coordinator(&mut connection, 1, id)?),
         };
         match address.filter(|it| it != first) {
             Some(other) => Connection::open(self.context, &other),
@@ -140,9 +143,9 @@ fn metadata(
     connection.call(version, &request)
 }
 
-fn coordinator(connection: &mut Connection<'_>, group: &str) -> Result<String> {
+fn coordinator(connection: &mut Connection<'_>, key_type: i8, group: &str) -> Result<String> {
     let version = connection.highest::<FindCoordinatorRequest>()?;
-    let request = FindCoordinatorRequest::default();
+    let request = FindCoordinatorRequest::default().with_key_type(key_type);
     if version < 4 {
         let found = connection.call(version, &request.with_key(text(group)))?;
         success("FindCoordinator", found.error_code)?;

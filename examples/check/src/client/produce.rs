@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError::{self, DuplicateSequenceNumber};
 use kafka_protocol::indexmap::IndexMap;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest};
+use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, TransactionalId};
 use kafka_protocol::records::{
     self, Compression, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };
@@ -30,7 +30,11 @@ pub(crate) struct Producer {
 impl Producer {
     pub(crate) fn new(context: &Context, name: char) -> Result<Self> {
         let (id, epoch) = Client::new(context, Target::Bootstrap).retry(new_id)?;
-        Ok(Self { name, id, epoch, age: Duration::ZERO })
+        Ok(Self::with_id(name, id, epoch))
+    }
+
+    pub(super) fn with_id(name: char, id: i64, epoch: i16) -> Self {
+        Self { name, id, epoch, age: Duration::ZERO }
     }
 
     /// Asks for this many ids on one connection.
@@ -80,6 +84,9 @@ pub(crate) struct Batch {
     origin: Option<(Producer, i32)>,
     timestamp: i64,
     flaw: Option<Flaw>,
+    pub(super) transactional_id: Option<TransactionalId>,
+    /// The newest version of `Produce` that may carry it.
+    pub(super) newest_version: i16,
 }
 
 impl Batch {
@@ -87,7 +94,14 @@ impl Batch {
         let age = origin.map_or(Duration::ZERO, |(producer, _)| producer.age);
         let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(age);
         let timestamp = time.as_millis().try_into().unwrap_or_default();
-        Self { values, origin, timestamp, flaw: None }
+        Self {
+            values,
+            origin,
+            timestamp,
+            flaw: None,
+            transactional_id: None,
+            newest_version: i16::MAX,
+        }
     }
 
     /// A batch of one record, without a producer id.
@@ -109,7 +123,7 @@ impl Batch {
         let step = if self.flaw == Some(Flaw::Offsets) { 999 } else { 1 };
         let records =
             self.values.iter().zip((0..).step_by(step)).map(|(value, delta)| records::Record {
-                transactional: false,
+                transactional: self.transactional_id.is_some(),
                 control: self.flaw == Some(Flaw::Control),
                 delete_horizon: false,
                 partition_leader_epoch: -1,
@@ -207,7 +221,8 @@ impl Connection<'_> {
     }
 
     pub(crate) fn send_batch(&mut self, to: &Partition, batch: &Batch) -> Result<InFlight> {
-        let version = self.version::<ProduceRequest>(to.topic.versions(13))?;
+        let newest = batch.newest_version.min(*to.topic.versions(13).end());
+        let version = self.version::<ProduceRequest>(0..=newest)?;
         let data = PartitionProduceData::default()
             .with_index(to.index)
             .with_records(Some(batch.encode()?));
@@ -216,6 +231,7 @@ impl Connection<'_> {
             .with_topic_id(to.topic.id)
             .with_partition_data(vec![data]);
         let request = ProduceRequest::default()
+            .with_transactional_id(batch.transactional_id.clone())
             .with_acks(-1)
             .with_timeout_ms(TIMEOUT_MS)
             .with_topic_data(vec![topic]);

@@ -19,6 +19,8 @@ macro_rules! requests {
 }
 
 requests! {
+    AddOffsetsToTxn: AddOffsetsToTxnRequest => AddOffsetsToTxnResponse,
+    AddPartitionsToTxn: AddPartitionsToTxnRequest => AddPartitionsToTxnResponse,
     ApiVersions: ApiVersionsRequest => ApiVersionsResponse,
     ConsumerGroupHeartbeat: ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeatResponse,
     CreatePartitions: CreatePartitionsRequest => CreatePartitionsResponse,
@@ -26,6 +28,7 @@ requests! {
     DeleteGroups: DeleteGroupsRequest => DeleteGroupsResponse,
     DeleteRecords: DeleteRecordsRequest => DeleteRecordsResponse,
     DeleteTopics: DeleteTopicsRequest => DeleteTopicsResponse,
+    EndTxn: EndTxnRequest => EndTxnResponse,
     Fetch: FetchRequest => FetchResponse,
     FindCoordinator: FindCoordinatorRequest => FindCoordinatorResponse,
     Heartbeat: HeartbeatRequest => HeartbeatResponse,
@@ -38,4 +41,5 @@ requests! {
     OffsetFetch: OffsetFetchRequest => OffsetFetchResponse,
     Produce: ProduceRequest => ProduceResponse,
     SyncGroup: SyncGroupRequest => SyncGroupResponse,
+    TxnOffsetCommit: TxnOffsetCommitRequest => TxnOffsetCommitResponse,
 }
