@@ -87,7 +87,7 @@ pub(super) const CHECKS: &[Check] = &[
         repair: "steps 4 and 5",
         run: |context| {
             let log = readable_log(context)?;
-            let missing = log.partition.missing();
+            let missing = log.partition.topic.missing_partition(context)?;
             let fetch = Fetch { max_wait: LONG_WAIT, ..Fetch::of([(&missing, 0)]) };
             let mut connection = log.connect()?;
             let start = Instant::now();

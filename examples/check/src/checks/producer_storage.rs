@@ -169,7 +169,7 @@ pub(super) const CHECKS: &[Check] = &[
             let stored =
                 context.retry(|| match log.connect()?.produce(&log.partition, &second)? {
                     // Kafka up to 2.4 responds so, and clients then start a new epoch.
-                    Produced::Refused(UnknownProducerId) => Ok(None),
+                    Produced::Refused(UnknownProducerId, _) => Ok(None),
                     produced => produced.offset().blamed().map(|_| Some(&second)),
                 })?;
             log.read()?.require(stored)

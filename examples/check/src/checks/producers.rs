@@ -227,7 +227,8 @@ pub(super) const CHECKS: &[Check] = &[
         run: |context| {
             let mut log = Log::new(context)?;
             let batch = Producer::new(context, 'a')?.batch_at(0);
-            let produced = log.connect()?.produce(&log.partition.missing(), &batch)?;
+            let missing = log.partition.topic.missing_partition(context)?;
+            let produced = log.connect()?.produce(&missing, &batch)?;
             require(produced.is_retriable(), produced)?;
             log.read()?.require([])
         },
@@ -313,7 +314,7 @@ fn require_refusal(
         if position == 0 { result } else { result.blamed() }?;
     }
     let produced = log.connect()?.produce(&log.partition, wrong)?;
-    let is_expected = errors.iter().any(|&error| produced == Produced::Refused(error));
+    let is_expected = matches!(&produced, Produced::Refused(it, _) if errors.contains(it));
     require(is_expected || produced.is_retriable(), produced)?;
     log.read()?.require(stored)
 }

@@ -20,7 +20,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// The checks write a few small records, so a right response is far smaller.
-const MAX_RESPONSE_BYTES: usize = 256 << 10;
+pub(super) const MAX_RESPONSE_BYTES: usize = 256 << 10;
+/// Some brokers describe all their topics, whichever a request names.
+const MAX_METADATA_BYTES: usize = 4 << 20;
 const CLIENT_ID: &str = env!("CARGO_PKG_NAME");
 
 /// The versions that a broker lists.
@@ -155,7 +157,9 @@ impl<'a> Connection<'a> {
         let mut prefix = [0; 4];
         self.read(&mut prefix, R::KEY, deadline)?;
         let length = usize::try_from(u32::from_be_bytes(prefix)).unwrap_or(usize::MAX);
-        if length > MAX_RESPONSE_BYTES {
+        let limit =
+            if R::KEY == ApiKey::Metadata { MAX_METADATA_BYTES } else { MAX_RESPONSE_BYTES };
+        if length > limit {
             let start = prefix.escape_ascii();
             return Err(undecodable(pending, format!("\"{start}\" announces {length} bytes")));
         }

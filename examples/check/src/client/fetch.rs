@@ -1,13 +1,18 @@
 //! Fetches, with and without a session.
 
-use super::connection::Pending;
-use super::{Connection, Log, Partition, topic_name};
+use super::connection::{MAX_RESPONSE_BYTES, Pending};
+use super::{Connection, Log, Partition, TIMEOUT_MS, other_partitions, topic_name};
 use crate::error::{Error, Result, success};
 use bytes::{Buf, Bytes};
+use flate2::read::MultiGzDecoder;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use kafka_protocol::messages::fetch_response::AbortedTransaction;
-use kafka_protocol::messages::{ApiKey, FetchRequest, TopicName};
-use kafka_protocol::records::{Compression, RecordBatchDecoder};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
+use kafka_protocol::messages::{ApiKey, FetchRequest, ListOffsetsRequest};
+use kafka_protocol::records::{self, Compression, RecordBatchDecoder, TimestampType};
+use std::cell::Cell;
+use std::io::Read;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 use uuid::Uuid;
@@ -27,6 +32,8 @@ pub(crate) struct Fetch {
     pub(crate) max_bytes: i32,
     pub(crate) partition_max_bytes: i32,
     pub(crate) is_read_committed: bool,
+    /// The epoch of the leader according to `Metadata`, or -1.
+    pub(crate) leader_epoch: i32,
     /// Whether to use the broker's oldest version, and not its newest.
     pub(crate) is_oldest: bool,
 }
@@ -40,12 +47,17 @@ impl Default for Fetch {
             max_bytes: 50 << 20,
             partition_max_bytes: 1 << 20,
             is_read_committed: false,
+            leader_epoch: -1,
             is_oldest: false,
         }
     }
 }
 
 impl Fetch {
+    /// The times with which `ListOffsets` asks for the two ends of a log.
+    pub(crate) const EARLIEST: i64 = -2;
+    pub(crate) const LATEST: i64 = -1;
+
     pub(crate) fn of<const N: usize>(listed: [(&Partition, i64); N]) -> Self {
         Self { listed: listed.map(|(it, offset)| (it.clone(), offset)).into(), ..Self::default() }
     }
@@ -59,6 +71,7 @@ impl Fetch {
         for (Partition { topic, index }, offset) in &self.listed {
             let partition = FetchPartition::default()
                 .with_partition(*index)
+                .with_current_leader_epoch(self.leader_epoch)
                 .with_fetch_offset(*offset)
                 .with_partition_max_bytes(self.partition_max_bytes);
             match topics.last_mut().filter(|it| it.topic.0 == *topic.name) {
@@ -102,17 +115,19 @@ pub(crate) struct Record {
     pub(super) transaction: Option<i64>,
     /// The key, if it is a control record. Applications do not get those.
     pub(super) control_key: Option<Bytes>,
+    /// The last offset of its batch, behind which a consumer goes on.
+    pub(super) batch_last: i64,
+    pub(crate) fields: records::Record,
 }
 
 /// What a response has of one partition.
 pub(crate) struct Part {
-    /// The name or the id is empty, by the version.
-    topic: TopicName,
-    topic_id: Uuid,
-    index: i32,
+    partition: Partition,
     pub(crate) error_code: i16,
     pub(crate) high_watermark: i64,
     pub(crate) last_stable_offset: i64,
+    pub(crate) log_start_offset: i64,
+    pub(crate) preferred_read_replica: i32,
     pub(super) aborted_transactions: Vec<AbortedTransaction>,
     pub(super) records: Vec<Record>,
     pub(super) control_records: Vec<Record>,
@@ -125,11 +140,8 @@ pub(crate) struct Fetched {
 }
 
 impl Fetched {
-    pub(crate) fn part(&self, Partition { topic, index }: &Partition) -> Option<&Part> {
-        let is_topic = |it: &Part| {
-            it.topic.0 == *topic.name || (it.topic_id == topic.id && !topic.id.is_nil())
-        };
-        self.parts.iter().find(|it| it.index == *index && is_topic(it))
+    pub(crate) fn part(&self, partition: &Partition) -> Option<&Part> {
+        self.parts.iter().find(|it| it.partition == *partition)
     }
 
     pub(crate) fn records(&self, partition: &Partition) -> &[Record] {
@@ -152,7 +164,7 @@ impl Connection<'_> {
     /// Fetches without a session.
     pub(crate) fn fetch(&mut self, fetch: &Fetch) -> Result<Fetched> {
         let pending = self.send_fetch(fetch)?;
-        self.fetched(&pending)
+        self.fetched(&pending, &fetch.listed)
     }
 
     pub(crate) fn send_fetch(&mut self, fetch: &Fetch) -> Result<Pending<FetchRequest>> {
@@ -160,20 +172,30 @@ impl Connection<'_> {
         self.send(if fetch.is_oldest { oldest } else { newest }, &fetch.request(0, FINAL_EPOCH))
     }
 
-    fn fetched(&mut self, pending: &Pending<FetchRequest>) -> Result<Fetched> {
+    /// The response may only have partitions that the request, or its session, has listed.
+    pub(crate) fn fetched(
+        &mut self,
+        pending: &Pending<FetchRequest>,
+        listed: &[(Partition, i64)],
+    ) -> Result<Fetched> {
         let response = self.receive(pending)?;
         let mut parts = Vec::new();
+        let room = Cell::new(MAX_RESPONSE_BYTES);
         for topic in response.responses {
             for partition in topic.partitions {
-                let decoded = decode_records(partition.records.unwrap_or_default())?.into_iter();
+                let mut named =
+                    listed.iter().filter(|it| it.0.topic.is(&topic.topic, topic.topic_id));
+                let asked = named.find(|it| it.0.index == partition.partition_index);
+                let decoded =
+                    decode_records(partition.records.unwrap_or_default(), &room)?.into_iter();
                 let (control_records, records) = decoded.partition(|it| it.control_key.is_some());
                 parts.push(Part {
-                    topic: topic.topic.clone(),
-                    topic_id: topic.topic_id,
-                    index: partition.partition_index,
+                    partition: asked.ok_or_else(|| other_partitions("Fetch"))?.0.clone(),
                     error_code: partition.error_code,
                     high_watermark: partition.high_watermark,
                     last_stable_offset: partition.last_stable_offset,
+                    log_start_offset: partition.log_start_offset,
+                    preferred_read_replica: partition.preferred_read_replica.0,
                     aborted_transactions: partition.aborted_transactions.unwrap_or_default(),
                     records,
                     control_records,
@@ -182,11 +204,51 @@ impl Connection<'_> {
         }
         Ok(Fetched { error_code: response.error_code, session_id: response.session_id, parts })
     }
+
+    /// Sends `ListOffsets` for the partitions of the fetch, whose positions count as times.
+    pub(crate) fn list_offsets(
+        &mut self,
+        times: &Fetch,
+    ) -> Result<Vec<ListOffsetsPartitionResponse>> {
+        let topics = times.request(0, FINAL_EPOCH).topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| {
+                ListOffsetsPartition::default()
+                    .with_partition_index(it.partition)
+                    .with_current_leader_epoch(it.current_leader_epoch)
+                    .with_timestamp(it.fetch_offset)
+            });
+            ListOffsetsTopic::default().with_partitions(partitions.collect()).with_name(topic.topic)
+        });
+        let version = self.highest::<ListOffsetsRequest>()?;
+        let request = ListOffsetsRequest::default()
+            .with_replica_id((-1).into())
+            .with_isolation_level((times.is_read_committed && version >= 2).into())
+            .with_timeout_ms(TIMEOUT_MS)
+            .with_topics(topics.collect());
+        let topics = self.call(version, &request)?.topics;
+        let found = times.listed.iter().map(|(Partition { topic, index }, _)| {
+            let named = topics.iter().filter(|it| topic.is(&it.name, Uuid::nil()));
+            let found = named.flat_map(|it| &it.partitions).find(|it| it.partition_index == *index);
+            let found = found.ok_or_else(|| other_partitions("ListOffsets"))?;
+            success("ListOffsets", found.error_code).map(|()| found.clone())
+        });
+        found.collect()
+    }
 }
 
-fn decode_records(mut bytes: Bytes) -> Result<Vec<Record>> {
+/// `room` is the number of bytes that the batches of this response may still inflate to.
+fn decode_records(mut bytes: Bytes, room: &Cell<usize>) -> Result<Vec<Record>> {
     let undecodable =
         |error| Error::Undecodable(format!("a batch that cannot be decoded: {error}"));
+    let inflate = |stored: &mut Bytes, compression| {
+        if compression == Compression::None {
+            return Ok(stored.clone());
+        }
+        let mut plain = Vec::new();
+        MultiGzDecoder::new(&**stored).take(room.get() as u64).read_to_end(&mut plain)?;
+        room.set(room.get() - plain.len());
+        Ok(plain.into())
+    };
     let mut records = Vec::new();
     // A batch begins with its offset and its length. Kafka may end a response with a part of one.
     while let Some(length) = bytes.get(8..12).map(|mut it| it.get_u32())
@@ -195,15 +257,26 @@ fn decode_records(mut bytes: Bytes) -> Result<Vec<Record>> {
     {
         let mut batch = bytes.split_to(size);
         let headers = RecordBatchDecoder::decode_batch_info(&mut batch.clone());
-        if headers.map_err(undecodable)?.iter().any(|it| it.compression != Compression::None) {
+        let is_readable = |it| matches!(it, Compression::None | Compression::Gzip);
+        if !headers.map_err(undecodable)?.iter().all(|it| is_readable(it.compression)) {
             return Err(Error::Skipped("the broker compresses what it stores".into()));
         }
-        let decoded = RecordBatchDecoder::decode(&mut batch).map_err(undecodable)?.records;
+        // The decoder leaves out these two fields of the header, which clients use.
+        let field = |at: usize, size| batch.get(at..at + size).map_or(0, |mut it| it.get_int(size));
+        let (batch_last, append_time) = (field(0, 8).saturating_add(field(23, 4)), field(35, 8));
+        let decoded = RecordBatchDecoder::decode_with_custom_compression(&mut batch, Some(inflate));
+        let decoded = decoded.map_err(undecodable)?.records;
         records.extend(decoded.into_iter().map(|record| Record {
             offset: record.offset,
-            value: String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned(),
+            value:
+                String::from_utf8_lossy(record.value.as_deref().unwrap_or_default()).into_owned(),
             transaction: record.transactional.then_some(record.producer_id),
-            control_key: record.control.then(|| record.key.unwrap_or_default()),
+            control_key: record.control.then(|| record.key.clone().unwrap_or_default()),
+            batch_last,
+            fields: match record.timestamp_type {
+                TimestampType::Creation => record,
+                TimestampType::LogAppend => records::Record { timestamp: append_time, ..record },
+            },
         }));
     }
     Ok(records)
@@ -216,6 +289,8 @@ pub(crate) struct Session<'a> {
     id: i32,
     /// The epoch of the next request.
     pub(crate) epoch: i32,
+    /// All that its requests have listed.
+    listed: Vec<(Partition, i64)>,
 }
 
 impl<'a> Session<'a> {
@@ -224,7 +299,8 @@ impl<'a> Session<'a> {
         let connection = log.connect()?;
         let version =
             connection.version::<FetchRequest>(FIRST_WITH_SESSIONS..=*fetch.versions().end())?;
-        let mut session = Self { connection, version, id: 0, epoch: INITIAL_EPOCH };
+        let mut session =
+            Self { connection, version, id: 0, epoch: INITIAL_EPOCH, listed: Vec::new() };
         let fetched = session.reopen(fetch)?;
         Ok((session, fetched))
     }
@@ -257,7 +333,8 @@ impl<'a> Session<'a> {
     pub(crate) fn try_fetch(&mut self, fetch: &Fetch) -> Result<Fetched> {
         let pending = self.connection.send(self.version, &fetch.request(self.id, self.epoch))?;
         self.epoch += 1;
-        self.connection.fetched(&pending)
+        self.listed.extend_from_slice(&fetch.listed);
+        self.connection.fetched(&pending, &self.listed)
     }
 
     /// Closes the session on the broker. Later requests still name it.

@@ -68,7 +68,9 @@ impl<'a> Log<'a> {
 
     /// Sends the batch until the broker acknowledges it. Returns its offset.
     pub(crate) fn store(&mut self, batch: &Batch) -> Result<i64> {
-        let offset = self.client.retry(|it| it.produce(&self.partition, batch)?.offset())?;
+        let offset = self
+            .client
+            .retry(|it| it.produce(&self.partition, batch)?.offset_after(&batch.request_name()))?;
         let count = i64::try_from(batch.values.len()).unwrap_or_default();
         self.end = self.end.max(offset.saturating_add(count));
         Ok(offset)
@@ -112,6 +114,13 @@ impl<'a> Log<'a> {
         // Any broker may store the retry of a batch without a producer id twice.
         records.dedup_by(|next, it| next.value == it.value && it.value.starts_with(PLAIN_VALUE));
         Ok(Stored(records))
+    }
+
+    /// The offset that `ListOffsets` gives for this time, or for one of the log's ends.
+    pub(crate) fn list_offset(&self, time: i64, is_read_committed: bool) -> Result<i64> {
+        let times = Fetch { is_read_committed, ..Fetch::of([(&self.partition, time)]) };
+        let found = self.context().retry(|| self.connect()?.list_offsets(&times))?;
+        Ok(entry("ListOffsets", found)?.offset)
     }
 
     /// Deletes all records, as retention would.

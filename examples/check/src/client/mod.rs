@@ -140,7 +140,19 @@ fn metadata(
     let request = MetadataRequest::default()
         .with_topics(Some(topics.into_iter().collect()))
         .with_allow_auto_topic_creation(creates || version < FIRST_WITHOUT_CREATION);
-    connection.call(version, &request)
+    let response = connection.call(version, &request)?;
+    success("Metadata", response.error_code)?;
+    Ok(response)
+}
+
+/// Clients find an entry by its topic and its index. No step of a guide explains a wrong one.
+fn other_partitions(api: &str) -> Error {
+    Error::Undecodable(format!("a response to {api} with other partitions than its request"))
+}
+
+/// What a broker says about its error, to follow the error's name.
+fn explanation(message: Option<&str>) -> String {
+    message.filter(|it| !it.is_empty()).map(|it| format!(" (\"{it}\")")).unwrap_or_default()
 }
 
 fn coordinator(connection: &mut Connection<'_>, key_type: i8, group: &str) -> Result<String> {

@@ -1,22 +1,29 @@
 //! Producers, their batches, and the broker's reaction to a batch.
 
 use super::connection::Pending;
-use super::{Client, Connection, Partition, TIMEOUT_MS, Target, topic_name};
+use super::{
+    Client, Connection, Partition, TIMEOUT_MS, Target, explanation, other_partitions, topic_name,
+};
 use crate::context::Context;
 use crate::error::{Error, Result, entry, name_of, of_response, success};
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
+use flate2::write::GzEncoder;
 use kafka_protocol::ResponseError::{self, DuplicateSequenceNumber};
 use kafka_protocol::indexmap::IndexMap;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, TransactionalId};
 use kafka_protocol::records::{
     self, Compression, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };
 use std::fmt::{self, Display};
+use std::io::Write;
 use std::time::{Duration, SystemTime};
 
 /// The start of the values of [`Batch::plain`].
 pub(super) const PLAIN_VALUE: &str = "plain";
+/// The `acks` of an ordinary producer.
+const ALL_REPLICAS: i16 = -1;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Producer {
@@ -83,7 +90,10 @@ pub(crate) struct Batch {
     /// The producer, and the first sequence number.
     origin: Option<(Producer, i32)>,
     timestamp: i64,
-    flaw: Option<Flaw>,
+    pub(crate) flaw: Option<Flaw>,
+    pub(crate) is_compressed: bool,
+    /// Changes each record, whose offset is its position in the batch.
+    pub(crate) edit: fn(&mut records::Record),
     pub(super) transactional_id: Option<TransactionalId>,
     /// The newest version of `Produce` that may carry it.
     pub(super) newest_version: i16,
@@ -99,6 +109,8 @@ impl Batch {
             origin,
             timestamp,
             flaw: None,
+            is_compressed: false,
+            edit: |_| {},
             transactional_id: None,
             newest_version: i16::MAX,
         }
@@ -117,7 +129,13 @@ impl Batch {
         self.origin.is_some()
     }
 
-    fn encode(&self) -> Result<Bytes> {
+    /// The request that carries it, as a failure names it.
+    pub(super) fn request_name(&self) -> String {
+        let Some((Producer { epoch, .. }, sequence)) = self.origin else { return "Produce".into() };
+        format!("Produce with the epoch {epoch} and the sequence number {sequence}")
+    }
+
+    pub(crate) fn records(&self) -> Vec<records::Record> {
         let (producer_id, producer_epoch, sequence) =
             self.origin.map_or((-1, -1, -1), |(it, sequence)| (it.id, it.epoch, sequence));
         let step = if self.flaw == Some(Flaw::Offsets) { 999 } else { 1 };
@@ -138,11 +156,27 @@ impl Batch {
                 value: Some(value.clone().into()),
                 headers: IndexMap::new(),
             });
-        let options = RecordEncodeOptions { version: 2, compression: Compression::None };
+        let mut records: Vec<_> = records.collect();
+        records.iter_mut().for_each(self.edit);
+        records
+    }
+
+    fn encode(&self) -> Result<Bytes> {
+        let compression = if self.is_compressed { Compression::Gzip } else { Compression::None };
+        let gzip = self.is_compressed.then_some(|plain: &mut BytesMut, bytes: &mut BytesMut, _| {
+            let mut encoder = GzEncoder::new(bytes.writer(), flate2::Compression::default());
+            encoder.write_all(plain)?;
+            Ok(encoder.try_finish()?)
+        });
+        let options = RecordEncodeOptions { version: 2, compression };
         let mut bytes = BytesMut::new();
-        RecordBatchEncoder::encode(&mut bytes, &records.collect::<Vec<_>>(), &options).map_err(
-            |error| Error::Undecodable(format!("a batch that cannot be encoded: {error}")),
-        )?;
+        RecordBatchEncoder::encode_with_custom_compression(
+            &mut bytes,
+            &self.records(),
+            &options,
+            gzip,
+        )
+        .map_err(|error| Error::Undecodable(format!("a batch that cannot be encoded: {error}")))?;
         // The checksum follows the offset, the length, the leader epoch and the magic byte.
         if let Some(checksum) =
             bytes.get_mut(8 + 4 + 4 + 1).filter(|_| self.flaw == Some(Flaw::Checksum))
@@ -154,33 +188,53 @@ impl Batch {
 }
 
 /// The broker's reaction to one batch.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone)]
 pub(crate) enum Produced {
-    /// The base offset. It is -1 for a duplicate whose offset the broker does not tell.
-    Acknowledged(i64),
-    Refused(ResponseError),
+    /// The base offset is -1 for a duplicate whose offset the broker does not tell.
+    Acknowledged {
+        offset: i64,
+        log_append_time: i64,
+        log_start_offset: i64,
+    },
+    /// `DUPLICATE_SEQUENCE_NUMBER`, which clients take for a success without an offset.
+    Duplicate,
+    /// The error, and the broker's explanation.
+    Refused(ResponseError, String),
     Closed,
 }
 
 impl Produced {
-    pub(crate) fn is_acknowledged(self) -> bool {
-        matches!(self, Self::Acknowledged(_))
-    }
-
-    /// Whether a client sends the batch again.
-    pub(crate) fn is_retriable(self) -> bool {
-        match self {
-            Self::Acknowledged(_) => false,
-            Self::Refused(error) => error.is_retriable(),
-            Self::Closed => true,
+    fn of(entry: &PartitionProduceResponse) -> Self {
+        match ResponseError::try_from_code(entry.error_code) {
+            None => Self::Acknowledged {
+                offset: entry.base_offset,
+                log_append_time: entry.log_append_time_ms,
+                log_start_offset: entry.log_start_offset,
+            },
+            Some(DuplicateSequenceNumber) => Self::Duplicate,
+            Some(error) => Self::Refused(error, explanation(entry.error_message.as_deref())),
         }
     }
 
-    pub(crate) fn offset(self) -> Result<i64> {
+    pub(crate) fn is_acknowledged(&self) -> bool {
+        matches!(self, Self::Acknowledged { .. } | Self::Duplicate)
+    }
+
+    /// Whether a client sends the batch again.
+    pub(crate) fn is_retriable(&self) -> bool {
+        matches!(self.offset(), Err(Error::Retriable(_)))
+    }
+
+    pub(crate) fn offset(&self) -> Result<i64> {
+        self.offset_after("Produce")
+    }
+
+    pub(super) fn offset_after(&self, request: &str) -> Result<i64> {
         match self {
-            Self::Acknowledged(offset) => Ok(offset),
-            Self::Refused(error) => Err(of_response("Produce", error)),
-            Self::Closed => Err(Error::Retriable(format!("{self} after Produce"))),
+            Self::Acknowledged { offset, .. } => Ok(*offset),
+            Self::Duplicate => Ok(-1),
+            Self::Refused(error, why) => Err(of_response(&format!("{request}{why}"), *error)),
+            Self::Closed => Err(Error::Retriable(format!("{self} after {request}"))),
         }
     }
 }
@@ -188,16 +242,21 @@ impl Produced {
 impl Display for Produced {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Acknowledged(offset) => write!(formatter, "success at offset {offset}"),
-            Self::Refused(error) => formatter.write_str(&name_of(*error)),
+            Self::Acknowledged { offset, .. } => write!(formatter, "success at offset {offset}"),
+            Self::Duplicate => formatter.write_str(&name_of(DuplicateSequenceNumber)),
+            Self::Refused(error, why) => write!(formatter, "{}{why}", name_of(*error)),
             Self::Closed => formatter.write_str("a closed connection"),
         }
     }
 }
 
-/// A batch in flight. It has no request if the connection was closed.
+/// The batches of a request in flight.
 #[must_use]
-pub(crate) struct InFlight(Option<Pending<ProduceRequest>>);
+pub(crate) struct InFlight {
+    /// There is none if the connection was closed.
+    pending: Option<Pending<ProduceRequest>>,
+    partitions: Vec<Partition>,
+}
 
 impl Connection<'_> {
     pub(crate) fn ask_for_id(&mut self) -> Result<Pending<InitProducerIdRequest>> {
@@ -221,33 +280,55 @@ impl Connection<'_> {
     }
 
     pub(crate) fn send_batch(&mut self, to: &Partition, batch: &Batch) -> Result<InFlight> {
-        let newest = batch.newest_version.min(*to.topic.versions(13).end());
+        self.send_batches(&[(to, batch)], ALL_REPLICAS)
+    }
+
+    /// Sends one request, with a batch for each partition.
+    pub(crate) fn send_batches(
+        &mut self,
+        batches: &[(&Partition, &Batch)],
+        acks: i16,
+    ) -> Result<InFlight> {
+        let mut request = ProduceRequest::default().with_acks(acks).with_timeout_ms(TIMEOUT_MS);
+        let mut newest = i16::MAX;
+        for (Partition { topic, index }, batch) in batches {
+            newest = newest.min(batch.newest_version).min(*topic.versions(13).end());
+            request.transactional_id.clone_from(&batch.transactional_id);
+            let data = PartitionProduceData::default()
+                .with_index(*index)
+                .with_records(Some(batch.encode()?));
+            match request.topic_data.last_mut().filter(|it| it.name.0 == *topic.name) {
+                Some(listed) => listed.partition_data.push(data),
+                None => request.topic_data.push(
+                    TopicProduceData::default()
+                        .with_name(topic_name(&topic.name))
+                        .with_topic_id(topic.id)
+                        .with_partition_data(vec![data]),
+                ),
+            }
+        }
         let version = self.version::<ProduceRequest>(0..=newest)?;
-        let data = PartitionProduceData::default()
-            .with_index(to.index)
-            .with_records(Some(batch.encode()?));
-        let topic = TopicProduceData::default()
-            .with_name(topic_name(&to.topic.name))
-            .with_topic_id(to.topic.id)
-            .with_partition_data(vec![data]);
-        let request = ProduceRequest::default()
-            .with_transactional_id(batch.transactional_id.clone())
-            .with_acks(-1)
-            .with_timeout_ms(TIMEOUT_MS)
-            .with_topic_data(vec![topic]);
-        unless_closed(self.send(version, &request)).map(InFlight)
+        let partitions = batches.iter().map(|&(it, _)| it.clone()).collect();
+        Ok(InFlight { pending: unless_closed(self.send(version, &request))?, partitions })
     }
 
     pub(crate) fn produced(&mut self, batch: InFlight) -> Result<Produced> {
-        let response = batch.0.map(|pending| unless_closed(self.receive(&pending))).transpose()?;
-        let Some(response) = response.flatten() else { return Ok(Produced::Closed) };
-        let partitions = response.responses.into_iter().flat_map(|it| it.partition_responses);
-        let partition = entry("Produce", partitions)?;
-        Ok(match ResponseError::try_from_code(partition.error_code) {
-            None => Produced::Acknowledged(partition.base_offset),
-            Some(DuplicateSequenceNumber) => Produced::Acknowledged(-1),
-            Some(error) => Produced::Refused(error),
-        })
+        entry("Produce", self.all_produced(batch)?)
+    }
+
+    /// The reaction to each batch of a request, in their order.
+    pub(crate) fn all_produced(&mut self, request: InFlight) -> Result<Vec<Produced>> {
+        let response = request.pending.map(|it| unless_closed(self.receive(&it))).transpose()?;
+        let Some(response) = response.flatten() else {
+            return Ok(vec![Produced::Closed; request.partitions.len()]);
+        };
+        let reaction = |Partition { topic, index }: &Partition| {
+            let named = response.responses.iter().filter(|it| topic.is(&it.name, it.topic_id));
+            let mut entries = named.flat_map(|it| &it.partition_responses);
+            entries.find(|it| it.index == *index).map(Produced::of)
+        };
+        let reactions = request.partitions.iter().map(reaction).collect::<Option<_>>();
+        reactions.ok_or_else(|| other_partitions("Produce"))
     }
 
     /// Sends the batch once.

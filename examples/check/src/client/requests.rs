@@ -36,6 +36,7 @@ requests! {
     InitProducerId: InitProducerIdRequest => InitProducerIdResponse,
     JoinGroup: JoinGroupRequest => JoinGroupResponse,
     LeaveGroup: LeaveGroupRequest => LeaveGroupResponse,
+    ListOffsets: ListOffsetsRequest => ListOffsetsResponse,
     Metadata: MetadataRequest => MetadataResponse,
     OffsetCommit: OffsetCommitRequest => OffsetCommitResponse,
     OffsetFetch: OffsetFetchRequest => OffsetFetchResponse,

@@ -1,8 +1,8 @@
 //! Creates, finds and deletes the topics of a check.
 
 use super::{
-    Client, Connection, FIRST_WITHOUT_CREATION, TIMEOUT_MS, Target, address_of, brokers, metadata,
-    topic_name,
+    Client, Connection, FIRST_WITHOUT_CREATION, TIMEOUT_MS, Target, address_of, brokers,
+    explanation, metadata, topic_name,
 };
 use crate::context::{Context, Event, Resource};
 use crate::error::{Error, Result, entry, success};
@@ -13,7 +13,7 @@ use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{
     BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest,
-    MetadataResponse,
+    MetadataResponse, TopicName,
 };
 use std::ops::RangeInclusive;
 use uuid::Uuid;
@@ -64,6 +64,11 @@ impl Topic {
         Partition { topic: self.clone(), index }
     }
 
+    /// Whether an entry of a response is about this topic. Its version has the name or the id.
+    pub(super) fn is(&self, name: &TopicName, id: Uuid) -> bool {
+        name.0 == *self.name || (id == self.id && !id.is_nil())
+    }
+
     pub(crate) fn delete(&self, context: &Context) -> Result {
         context.retry(|| delete(context, &self.name))
     }
@@ -83,10 +88,15 @@ impl Topic {
         self.create(context)
     }
 
+    /// The first partition that it does not have. A broker may create all up to one that is named.
+    pub(crate) fn missing_partition(&self, context: &Context) -> Result<Partition> {
+        let index = find(context, &self.name, false)?.1.iter().map(|it| it.0).max().unwrap_or(0);
+        Ok(self.partition(index.saturating_add(1)))
+    }
+
     /// Adds a partition, and returns it.
     pub(crate) fn grow(&self, context: &Context) -> Result<Partition> {
-        let index = find(context, &self.name, false)?.1.iter().map(|it| it.0).max().unwrap_or(0);
-        let added = self.partition(index.saturating_add(1));
+        let added = self.missing_partition(context)?;
         let topic = CreatePartitionsTopic::default()
             .with_name(topic_name(&self.name))
             .with_count(added.index.saturating_add(1))
@@ -137,11 +147,6 @@ impl Partition {
         Err(Error::Skipped(format!("no two partitions of {MAX_TOPICS} topics share a leader")))
     }
 
-    /// A partition that the topic does not have.
-    pub(crate) fn missing(&self) -> Self {
-        self.topic.partition(9999)
-    }
-
     pub(super) fn leader(&self, connection: &mut Connection<'_>) -> Result<String> {
         let response = metadata(connection, Some(&self.topic.name), false)?;
         let leaders = leaders(&response, listed(&response, &self.topic.name)?)?;
@@ -164,10 +169,12 @@ fn create(context: &Context, name: &str, partitions: i32) -> Result<(Topic, Lead
         CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
     let created = Client::new(context, Target::Controller).retry(|connection| {
         let response = connection.call(connection.highest::<CreateTopicsRequest>()?, &request)?;
-        match entry("CreateTopics", response.topics)?.error_code {
+        let created = entry("CreateTopics", response.topics)?;
+        let api = format!("CreateTopics{}", explanation(created.error_message.as_deref()));
+        match created.error_code {
             // An earlier attempt has created it.
             code if code == TopicAlreadyExists.code() => Ok(()),
-            code => success("CreateTopics", code),
+            code => success(&api, code),
         }
     });
     match created {

@@ -147,7 +147,7 @@ fn many_partitions_do_not_multiply_what_they_share() {
     let many_tags = Hook::after(|_, _: &FetchRequest, response| {
         let topic = &mut response.responses[0];
         topic.unknown_tagged_fields.extend((0..16_000).map(|tag| (tag, Bytes::new())));
-        let other = topic.partitions[0].clone().with_partition_index(1).with_records(None);
+        let other = topic.partitions[0].clone().with_records(None);
         topic.partitions.resize(2_000, other);
     });
     side_by_side([long_host, many_tags], |hook| {

@@ -30,8 +30,12 @@ pub(super) fn cases() -> Vec<Case> {
     };
     let one_id = Hook::after(|_, _: &InitProducerIdRequest, it| it.producer_id = 7.into());
     let one_entry = Hook::before(|_, it| edit(it, |it| it.producer_id = it.producer_id.min(0)));
-    let any_partition =
-        Hook::before(|_, it: &mut ProduceRequest| it.topic_data[0].partition_data[0].index = 0);
+    let any_partition = Hook::on(|call, mut request: ProduceRequest| {
+        let asked = std::mem::take(&mut request.topic_data[0].partition_data[0].index);
+        let mut response = call.forward(&request)?;
+        response.responses[0].partition_responses[0].index = asked;
+        Some(response)
+    });
     vec![
         ("producer-new-ids", one_id, "the id 7 twice"),
         ("producer-two-partitions", one_state(), "a log with [] in place of [a0 a1]"),
@@ -106,10 +110,16 @@ fn remove_producer(request: &mut ProduceRequest) {
     });
 }
 
-fn response(error: ErrorCode) -> ProduceResponse {
-    let partition =
-        PartitionProduceResponse::default().with_error_code(error.code()).with_base_offset(-1);
-    let topic = TopicProduceResponse::default().with_partition_responses(vec![partition]);
+fn response(request: &ProduceRequest, error: ErrorCode) -> ProduceResponse {
+    let asked = &request.topic_data[0];
+    let partition = PartitionProduceResponse::default()
+        .with_index(asked.partition_data[0].index)
+        .with_error_code(error.code())
+        .with_base_offset(-1);
+    let topic = TopicProduceResponse::default()
+        .with_name(asked.name.clone())
+        .with_topic_id(asked.topic_id)
+        .with_partition_responses(vec![partition]);
     ProduceResponse::default().with_responses(vec![topic])
 }
 
@@ -133,7 +143,7 @@ fn has_gone(client: &TcpStream) -> bool {
 fn one_state() -> Hook {
     let stored = Mutex::new(HashSet::new());
     Hook::on(move |call, mut request| match identity(&mut request) {
-        Some(it) if !stored.lock().unwrap().insert(it) => Some(response(ErrorCode::None)),
+        Some(it) if !stored.lock().unwrap().insert(it) => Some(response(&request, ErrorCode::None)),
         _ => call.forward(&request),
     })
 }
@@ -143,7 +153,7 @@ fn writes_without_lock() -> Hook {
     Hook::on(move |call, mut request| {
         let Some(identity) = identity(&mut request) else { return call.forward(&request) };
         if stored.lock().unwrap().contains(&identity) {
-            return Some(response(ErrorCode::None));
+            return Some(response(&request, ErrorCode::None));
         }
         thread::sleep(SLOW_WRITE);
         stored.lock().unwrap().insert(identity);
@@ -155,7 +165,7 @@ fn writes_without_lock() -> Hook {
 /// The second batch in flight overtakes the first, which the broker then takes for a duplicate.
 fn swaps_first_batches() -> Hook {
     Hook::on(|call, mut request| match identity(&mut request) {
-        Some((_, 0)) => Some(response(ErrorCode::None)),
+        Some((_, 0)) => Some(response(&request, ErrorCode::None)),
         _ => call.forward(&request),
     })
 }
@@ -211,11 +221,9 @@ fn counts_ids_in_memory() -> Hook {
 
 /// A failed write gets this error, and no call of `refuse`.
 fn fails_with(error: ErrorCode) -> Hook {
-    Hook::on(
-        move |call, request: ProduceRequest| {
-            if call.writes_fail() { Some(response(error)) } else { call.forward(&request) }
-        },
-    )
+    Hook::on(move |call, request: ProduceRequest| {
+        if call.writes_fail() { Some(response(&request, error)) } else { call.forward(&request) }
+    })
 }
 
 fn commits_before_writing() -> Hook {
@@ -224,9 +232,9 @@ fn commits_before_writing() -> Hook {
         let mut failed = failed.lock().unwrap();
         if call.writes_fail() {
             *failed = identity(&mut request);
-            Some(response(ErrorCode::KafkaStorageError))
+            Some(response(&request, ErrorCode::KafkaStorageError))
         } else if failed.is_some() && *failed == identity(&mut request) {
-            Some(response(ErrorCode::None))
+            Some(response(&request, ErrorCode::None))
         } else {
             call.forward(&request)
         }
@@ -236,7 +244,7 @@ fn commits_before_writing() -> Hook {
 fn takes_emptied_log_for_new() -> Hook {
     Hook::on(|call, mut request| match identity(&mut request) {
         Some((_, 1..)) if call.restarts() > 0 => {
-            Some(response(ErrorCode::OutOfOrderSequenceNumber))
+            Some(response(&request, ErrorCode::OutOfOrderSequenceNumber))
         }
         _ => call.forward(&request),
     })
