@@ -22,6 +22,8 @@ const FIRST_WITH_TOPIC_IDS: i16 = 13;
 /// The session epoch of a request that opens a session, and of one that wants none.
 const INITIAL_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
+/// The key of a marker that aborts: the version 0, and the type 0.
+const ABORT_KEY: [u8; 4] = [0; 4];
 
 #[derive(Clone)]
 pub(crate) struct Fetch {
@@ -131,6 +133,23 @@ pub(crate) struct Part {
     pub(super) aborted_transactions: Vec<AbortedTransaction>,
     pub(super) records: Vec<Record>,
     pub(super) control_records: Vec<Record>,
+}
+
+impl Part {
+    /// An aborted transaction lasts from its first offset to its producer's next marker that aborts.
+    pub(super) fn is_aborted(&self, record: &Record) -> bool {
+        self.aborted_transactions.iter().any(|aborted| {
+            let offsets = aborted.first_offset..=record.offset;
+            let is_end = |marker: &Record| {
+                marker.fields.producer_id == aborted.producer_id.0
+                    && marker.control_key.as_deref() == Some(&ABORT_KEY)
+                    && offsets.contains(&marker.offset)
+            };
+            record.transaction == Some(aborted.producer_id.0)
+                && !offsets.is_empty()
+                && !self.control_records.iter().any(is_end)
+        })
+    }
 }
 
 pub(crate) struct Fetched {

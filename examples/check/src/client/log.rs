@@ -87,27 +87,56 @@ impl<'a> Log<'a> {
 
     /// Reads all that checks have written. A record of its own shows where that ends.
     pub(crate) fn read(&mut self) -> Result<Stored> {
+        self.read_at_level(false)
+    }
+
+    /// With `read_committed`, this waits until no transaction is open.
+    pub(crate) fn read_at_level(&mut self, is_read_committed: bool) -> Result<Stored> {
         let last = format!("{OWN_VALUE}-{}", self.context().new_name());
         self.store(&Batch::new(vec![last.clone()], None))?;
+        self.read_until(self.start, is_read_committed, &last)
+    }
+
+    /// Reads what an application gets from this offset on, until a response has the value `last`.
+    pub(crate) fn read_until(
+        &mut self,
+        mut offset: i64,
+        is_read_committed: bool,
+        last: &str,
+    ) -> Result<Stored> {
         let mut records: Vec<Record> = Vec::new();
+        let mut responses = 0;
         self.context().until("no end of the partition's records", || {
             loop {
-                let offset = records.last().map_or(self.start, |it| it.offset.saturating_add(1));
-                let fetch = Fetch::of([(&self.partition, offset)]);
+                let mut fetch =
+                    Fetch { is_read_committed, ..Fetch::of([(&self.partition, offset)]) };
+                if is_read_committed {
+                    // Some responses then end inside a transaction.
+                    fetch.partition_max_bytes = 1 << 10;
+                }
                 let fetched = self.client.retry(|it| it.fetch(&fetch)?.successful())?;
-                let count = records.len();
+                let Some(part) = fetched.part(&self.partition) else { return Ok(false) };
+                let mut keys = part.control_records.iter().flat_map(|it| &it.control_key);
+                if is_read_committed && keys.any(|it| it.len() != 4) {
+                    return Err(Error::Unexpected("a marker whose key is not four bytes".into()));
+                }
                 // A response begins with a whole batch, which may have earlier records.
-                let new = fetched.records(&self.partition).iter().filter(|it| it.offset >= offset);
-                records.extend(new.cloned());
-                if records.len() > MAX_RECORDS {
+                let new = part.records.iter().filter(|it| it.offset >= offset);
+                records
+                    .extend(new.filter(|it| !(is_read_committed && part.is_aborted(it))).cloned());
+                let all = part.records.iter().chain(&part.control_records);
+                let next = all.map(|it| it.offset.saturating_add(1)).fold(offset, i64::max);
+                responses += usize::from(next > offset);
+                if records.len().max(responses) > MAX_RECORDS {
                     return Err(Error::Unexpected(format!(
                         "over {MAX_RECORDS} records from Fetch"
                     )));
                 }
                 let is_complete = records.iter().any(|it| it.value == last);
-                if is_complete || records.len() == count {
+                if is_complete || next == offset {
                     return Ok(is_complete);
                 }
+                offset = next;
             }
         })?;
         records.retain(|it| !it.value.starts_with(OWN_VALUE));
@@ -144,7 +173,7 @@ impl<'a> Log<'a> {
 }
 
 /// The records of a log. A broker may build new batches of them, so only values and offsets count.
-pub(crate) struct Stored(Vec<Record>);
+pub(crate) struct Stored(pub(crate) Vec<Record>);
 
 impl Stored {
     /// The offset of the batch's first record, if that is stored.
