@@ -4,6 +4,7 @@ use crate::error::{Error, Result};
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::mpsc::{self, Sender};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const MOMENT: Duration = Duration::from_secs(3);
 /// The `retry.backoff.ms` of Kafka's clients.
 const BACKOFF: Duration = Duration::from_millis(100);
+pub(crate) const NO_TIME: &str = "the run had no time left, so raise --timeout";
 
 #[derive(Clone, Copy)]
 pub(crate) enum Command {
@@ -30,11 +32,14 @@ pub(crate) enum Resource {
 /// A message from a scenario to the runner.
 pub(crate) enum Event {
     Uses(Resource),
-    /// The reply is the new end of the scenario's time, or the reason to skip its check.
+    /// The reply is the new end of the scenario's time, or the reason why its check has no result.
     Awaits(Command, Sender<std::result::Result<Instant, &'static str>>),
     /// The position of the check in its stage, and its result.
     Ended(usize, Result),
 }
+
+/// What has come in place of the run's first record, once a scenario has needed records.
+pub(crate) type FirstRecord = Arc<OnceLock<Option<String>>>;
 
 pub(crate) struct Context {
     pub(crate) address: String,
@@ -43,12 +48,24 @@ pub(crate) struct Context {
     /// No wait lasts beyond this.
     end: Cell<Instant>,
     events: Sender<Event>,
+    pub(crate) first_record: FirstRecord,
 }
 
 impl Context {
-    pub(crate) fn new(address: &str, prefix: String, end: Instant, events: Sender<Event>) -> Self {
+    pub(crate) fn new(
+        address: &str,
+        prefix: String,
+        end: Instant,
+        events: Sender<Event>,
+        first_record: FirstRecord,
+    ) -> Self {
         let address = address.to_owned();
-        Self { address, prefix, names: Cell::new(0), end: Cell::new(end), events }
+        Self { address, prefix, names: Cell::new(0), end: Cell::new(end), events, first_record }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn without_a_run(end: Instant) -> Self {
+        Self::new("", String::new(), end, mpsc::channel().0, FirstRecord::default())
     }
 
     /// A name for a topic or a group, which no other check and no other run has.
@@ -67,7 +84,7 @@ impl Context {
         let (reply, end) = mpsc::channel();
         self.notify(Event::Awaits(command, reply));
         let end = end.recv().unwrap_or(Err("the run has ended"));
-        self.end.set(end.map_err(|reason| Error::Skipped(reason.into()))?);
+        self.end.set(end.map_err(|reason| Error::NotChecked(reason.into()))?);
         Ok(())
     }
 
@@ -87,7 +104,7 @@ impl Context {
             Error::Unexpected(format!("{came}, for {} s", PATIENCE.as_secs()))
         } else {
             // A longer wait might have succeeded, and a slow broker is no wrong one.
-            Error::Skipped(format!("the run had no time left, so try --only. Got {came}"))
+            Error::NotChecked(format!("{NO_TIME}. Got {came}"))
         }
     }
 

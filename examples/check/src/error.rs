@@ -5,11 +5,13 @@ use std::fmt::{self, Display};
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Error>;
 
-/// Apart from `Skipped`, the text says what came. It completes the sentence "Got ...".
+/// Apart from the first two, the text says what came. It completes the sentence "Got ...".
 #[derive(Debug)]
 pub(crate) enum Error {
     /// The check does not apply to this broker.
     Skipped(String),
+    /// The check applies, but has shown nothing: its time has run out, or a command had no effect.
+    NotChecked(String),
     /// A client tries again after this: a retriable error code, or a lost connection.
     Retriable(String),
     /// A client fails or stalls. Until a scenario calls [`Blame::blamed`], this is a failed set-up.
@@ -23,6 +25,11 @@ pub(crate) enum Error {
 }
 
 impl Error {
+    /// Whether this says that the broker is wrong.
+    pub(crate) fn is_failure(&self) -> bool {
+        !matches!(self, Self::Skipped(_) | Self::NotChecked(_))
+    }
+
     /// Makes a mistake that another check looks for a failed set-up of this one.
     pub(crate) fn in_set_up(self) -> Self {
         match self {
@@ -35,6 +42,7 @@ impl Error {
 impl Display for Error {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (Self::Skipped(text)
+        | Self::NotChecked(text)
         | Self::Retriable(text)
         | Self::Unexpected(text)
         | Self::Undecodable(text)

@@ -8,22 +8,27 @@ mod checks;
 mod client;
 mod context;
 mod error;
+mod junit;
 mod report;
 mod runner;
+mod verdict;
 
 use checks::{Check, Need};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Parser, error::ErrorKind};
+use report::Report;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Checks as a client whether a Kafka broker gets idempotent producers, fetch sessions and groups
-/// right. For each mistake it names the step of a guide that repairs it.
+/// Checks as a client whether a Kafka broker gets idempotent producers, fetches, groups and
+/// transactions right. For each mistake it names the step of a guide that repairs it.
 ///
 /// Use a broker whose data may be lost. The checks send invalid requests, and create and delete
 /// topics and groups, whose names begin with `check-`. There is no TLS and no SASL.
 ///
 /// The exit status is 0 if no check has failed, and 1 if one has. It is 2 for a wrong call, for no
-/// broker, for a command that fails, or if no check ran.
+/// broker, and for a command that fails. If no check has failed, it is also 2 for a command without
+/// effect, for a check that has run out of time, and if no check ran.
 #[derive(Parser)]
 #[command(version, verbatim_doc_comment)]
 struct Options {
@@ -36,12 +41,21 @@ struct Options {
     /// Leave out the checks whose names begin with this word; may be repeated
     #[arg(long, value_name = "WORD", value_parser = start_of_name)]
     skip: Vec<String>,
+    /// Fail a skipped check whose name begins with this word, unless it only lacks --strict; may be repeated
+    #[arg(long, value_name = "WORD", value_parser = start_of_name)]
+    require: Vec<String>,
     /// Also run the checks that Apache Kafka 4.4.0 fails
     #[arg(long)]
     strict: bool,
     /// Print the selected checks and what each needs, and run none
     #[arg(long)]
     list: bool,
+    /// The time for the whole run, with its commands [default: 175, and the time of the commands]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
+    timeout: Option<u32>,
+    /// Also write the results to this file, in the XML format of JUnit
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
     /// A shell command that restarts the broker on its data, and returns when it runs again
     #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
     restart: Option<String>,
@@ -57,8 +71,7 @@ struct Options {
 
 impl Options {
     fn selects(&self, check: &Check) -> bool {
-        let matches = |words: &[String]| words.iter().any(|word| check.name.starts_with(word));
-        (self.only.is_empty() || matches(&self.only)) && !matches(&self.skip)
+        (self.only.is_empty() || check.begins_with(&self.only)) && !check.begins_with(&self.skip)
     }
 
     /// Whether the call lacks the option for this need.
@@ -97,8 +110,17 @@ fn main() -> ExitCode {
     if selected.is_empty() {
         clap::Error::raw(ErrorKind::ArgumentConflict, "--skip leaves no check\n").exit();
     }
-    match &options.address {
-        Some(address) if !options.list => runner::run(address, &selected, &options),
-        _ => report::list(&selected),
+    // Such a run would pass without any of the checks that it requires.
+    let is_left_out = |word: &&String| !selected.iter().any(|check| check.name.starts_with(*word));
+    if let Some(word) = options.require.iter().find(is_left_out) {
+        let message = format!("--only and --skip leave no check for --require {word}\n");
+        clap::Error::raw(ErrorKind::ArgumentConflict, message).exit();
+    }
+    let Some(address) = options.address.as_ref().filter(|_| !options.list) else {
+        return report::list(&selected);
+    };
+    match Report::new(options.junit.as_deref()) {
+        Ok(report) => runner::run(address, &selected, &options, report),
+        Err(error) => report::not_checked(&format!("--junit cannot create its file: {error}")),
     }
 }

@@ -1,73 +1,127 @@
-//! The output: one line for each check, the counts, and the exit status.
+//! The output: one line for each check and each module, the counts, and the exit status.
 
-use crate::checks::{Check, Need};
+use crate::checks::{self, Check};
 use crate::error::{Error, Result};
-use std::io::{self, Write};
+use crate::junit;
+use crate::verdict::{Outcome, Verdict, escaped};
+use std::env;
+use std::fs::File;
+use std::io::{self, IsTerminal, Write};
+use std::path::Path;
 use std::process::ExitCode;
 
-/// A broker chooses some of the text of an error, so its length has a limit.
-const MAX_CHARACTERS: usize = 300;
 const NOT_CHECKED: u8 = 2;
+/// The width of a terminal that does not set `COLUMNS`.
+const DEFAULT_COLUMNS: usize = 80;
 
-#[derive(Default)]
 pub(crate) struct Report {
-    passed: usize,
-    failed: usize,
-    skipped: usize,
+    verdicts: Vec<Verdict>,
+    /// The failures that blame no step: what has come, and the first check that has met it.
+    causes: Vec<(String, &'static str)>,
+    junit: Option<File>,
 }
 
 impl Report {
-    pub(crate) fn add(&mut self, check: &Check, result: &Result) {
-        let Check { name, sent, expected, harm, repair, .. } = check;
-        match result {
-            Ok(()) => {
-                self.passed += 1;
-                print(&format!("ok    {name}"));
-            }
-            Err(Error::Skipped(reason)) => {
-                self.skipped += 1;
-                print(&format!("skip  {name}: {}", escaped(reason)));
-            }
-            Err(Error::Mistake(came)) => {
-                self.failed += 1;
-                let deviation = check.needs.iter().find_map(|need| match need {
-                    Need::Strict(deviation) => Some(format!(" Kafka fails too: {deviation}.")),
-                    _ => None,
-                });
-                print(&format!(
-                    "FAIL  {name}: Sent {sent}. Expected {expected}. Got {}. {harm}. \
-                     See docs/modules/{}.md, {repair}.{}",
-                    escaped(came),
-                    check.module(),
-                    deviation.unwrap_or_default(),
-                ));
-            }
-            Err(Error::Retriable(came) | Error::Unexpected(came)) => {
-                self.failed += 1;
-                print(&format!("FAIL  {name}: Its set-up has failed. Got {}.", escaped(came)));
-            }
-            Err(Error::Gone(came)) => {
-                self.failed += 1;
-                print(&format!("FAIL  {name}: The broker has stopped. Got {}.", escaped(came)));
-            }
-            Err(Error::Undecodable(came)) => {
-                self.failed += 1;
-                print(&format!("FAIL  {name}: It could not go on. Got {}.", escaped(came)));
-            }
+    /// Empties the file at once, so that an interrupted run leaves no earlier report.
+    pub(crate) fn new(junit: Option<&Path>) -> io::Result<Self> {
+        let junit = junit.map(File::create).transpose()?;
+        Ok(Self { verdicts: Vec::new(), causes: Vec::new(), junit })
+    }
+
+    /// Prints the check's line. A required check fails in place of a skip.
+    pub(crate) fn add(&mut self, check: &'static Check, result: Result, is_required: bool) {
+        let result = result.map_err(|error| self.unless_repeated(check, error));
+        let mut verdict = Verdict::new(check, &result);
+        if is_required && matches!(verdict.outcome, Outcome::Skipped | Outcome::NotChecked) {
+            verdict.outcome = Outcome::Failed;
+            verdict.text = format!("It is required, but was skipped: {}.", verdict.text);
+        }
+        print(&verdict.line());
+        self.verdicts.push(verdict);
+    }
+
+    /// One defect can break the set-up of many checks. Only the first of them fails.
+    fn unless_repeated(&mut self, check: &Check, error: Error) -> Error {
+        if !error.is_failure() || matches!(error, Error::Mistake(_)) {
+            return error;
+        }
+        let came = error.to_string();
+        if let Some((_, first)) = self.causes.iter().find(|it| it.0 == came) {
+            return Error::Skipped(format!("it meets the same fault as {first}"));
+        }
+        self.causes.push((came, check.name));
+        error
+    }
+
+    /// Prints the summary. `problem` describes what has ended the run early.
+    pub(crate) fn finish(self, problem: Option<&str>) -> ExitCode {
+        let count = |outcome| self.verdicts.iter().filter(|it| it.outcome == outcome).count();
+        let (passed, failed) = (count(Outcome::Passed), count(Outcome::Failed));
+        if !self.verdicts.is_empty() {
+            let mut modules: Vec<&str> = checks::all().map(Check::module).collect();
+            modules.dedup();
+            modules.iter().filter_map(|it| self.summary(it)).for_each(|it| print(&it));
+            let skipped = self.verdicts.len() - passed - failed;
+            print(&format!("{passed} passed, {failed} failed, {skipped} skipped"));
+        }
+        let unchecked = self.verdicts.iter().find(|it| it.outcome == Outcome::NotChecked);
+        let problem = match (problem, unchecked) {
+            (Some(problem), _) => Some(escaped(problem)),
+            _ if failed > 0 => None,
+            (_, Some(it)) => Some(format!("{} has no result: {}", it.check.name, it.text)),
+            _ => (passed == 0).then(|| "no check ran".to_owned()),
+        };
+        if let Some(file) = &self.junit
+            && let Err(error) = junit::write(file, &self.verdicts, problem.as_deref())
+        {
+            return not_checked(&format!("--junit cannot write its file: {error}"));
+        }
+        match problem {
+            Some(problem) => not_checked(&problem),
+            None if failed > 0 => ExitCode::FAILURE,
+            None => ExitCode::SUCCESS,
         }
     }
 
-    /// Prints the counts. `failed_command` describes a command that has ended the run.
-    pub(crate) fn finish(&self, failed_command: Option<&str>) -> ExitCode {
-        let Self { passed, failed, skipped } = self;
-        print(&format!("{passed} passed, {failed} failed, {skipped} skipped"));
-        match failed_command {
-            Some(problem) => not_checked(problem),
-            None if *failed > 0 => ExitCode::FAILURE,
-            None if *passed > 0 => ExitCode::SUCCESS,
-            None => not_checked("no check ran"),
+    /// What has failed in the module, and why checks were skipped.
+    fn summary(&self, module: &str) -> Option<String> {
+        let (mut passed, mut failed) = (0, Vec::new());
+        let mut reasons: Vec<(&str, usize)> = Vec::new();
+        let verdicts: Vec<_> =
+            self.verdicts.iter().filter(|it| it.check.module() == module).collect();
+        for verdict in &verdicts {
+            // What follows the first clause differs between checks that lack the same thing.
+            let reason = verdict.text.split([',', ':', '.']).next().unwrap_or_default();
+            match (verdict.outcome, reasons.iter_mut().find(|it| it.0 == reason)) {
+                (Outcome::Passed, _) => passed += 1,
+                (Outcome::Failed, _) => failed.push(verdict.check.name),
+                (_, Some((_, count))) => *count += 1,
+                (_, None) => reasons.push((reason, 1)),
+            }
         }
+        let mut sentences = vec![format!("{module}: {passed} of {} passed.", verdicts.len())];
+        if !failed.is_empty() {
+            sentences.push(format!("Failed: {}.", failed.join(", ")));
+        }
+        if !reasons.is_empty() {
+            let reasons: Vec<_> =
+                reasons.iter().map(|(it, count)| format!("{it} ({count})")).collect();
+            sentences.push(format!("Skipped: {}.", reasons.join("; ")));
+        }
+        (!verdicts.is_empty()).then(|| sentences.join(" "))
     }
+}
+
+/// Says where the guides are, and what a user must remove after Ctrl-C. `id` begins all names.
+pub(crate) fn introduce(id: &str) {
+    // `cargo install --git` keeps its checkout.
+    let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
+    let place = match checkout.filter(|it| it.join("docs").is_dir()) {
+        Some(checkout) => checkout.display().to_string(),
+        None => format!("the repository of kafka-coordination {}", env!("CARGO_PKG_VERSION")),
+    };
+    note("info", &format!("the guides (docs/...) are in {place}"));
+    note("info", &format!("the topics, groups and transactional ids of this run are named {id}-*"));
 }
 
 /// Ends a run that has no verdict on the broker.
@@ -76,8 +130,9 @@ pub(crate) fn not_checked(problem: &str) -> ExitCode {
     ExitCode::from(NOT_CHECKED)
 }
 
+/// Text from the broker must be escaped.
 pub(crate) fn note(level: &str, text: &str) {
-    _ = writeln!(io::stderr(), "{level}: {}", escaped(text));
+    _ = writeln!(io::stderr(), "{level}: {text}");
 }
 
 pub(crate) fn list(checks: &[&Check]) -> ExitCode {
@@ -89,20 +144,19 @@ pub(crate) fn list(checks: &[&Check]) -> ExitCode {
     ExitCode::SUCCESS
 }
 
+/// Scripts read one line for each check, so only a terminal gets it wrapped.
 fn print(line: &str) {
+    let mut output = io::stdout();
+    let text = if output.is_terminal() {
+        let columns = env::var("COLUMNS").ok().and_then(|it| it.parse().ok());
+        let options = textwrap::Options::new(columns.unwrap_or(DEFAULT_COLUMNS))
+            .subsequent_indent("      ")
+            .break_words(false)
+            .word_splitter(textwrap::WordSplitter::NoHyphenation);
+        textwrap::fill(line, options)
+    } else {
+        line.to_owned()
+    };
     // If the reader has gone, the run must still resume the broker's writes and remove its topics.
-    _ = writeln!(io::stdout(), "{line}");
-}
-
-/// Keeps a broker's text from breaking a line, or from controlling the terminal.
-fn escaped(text: &str) -> String {
-    let mut line = String::new();
-    for (count, character) in text.chars().enumerate() {
-        match character {
-            _ if count == MAX_CHARACTERS => return line + "...",
-            ' '..='~' => line.push(character),
-            _ => line.extend(character.escape_default()),
-        }
-    }
-    line
+    _ = writeln!(output, "{text}");
 }

@@ -6,41 +6,60 @@
 use crate::Options;
 use crate::checks::{Check, Need};
 use crate::client::{self, Connection, Versions};
-use crate::context::{self, Command, Context, Event, Resource};
+use crate::context::{self, Command, Context, Event, FirstRecord, NO_TIME, Resource};
 use crate::error::{Error, Result};
 use crate::report::{self, Report};
+use crate::verdict::{REMEDY_FOR_A_STOP, escaped};
+use std::panic::{self, AssertUnwindSafe};
 use std::process::{self, ExitCode, Stdio};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-/// The longest run, without the time of its commands.
+/// The longest run without `--timeout`. The time of its commands is added.
 const RUN_TIMEOUT: Duration = Duration::from_secs(175);
+/// What a stage leaves for each later one, and for the clean-up.
+const RESERVE: Duration = Duration::from_secs(2);
 const FAILED_COMMAND: &str = "a command has failed";
+const NO_RESTART: &str = "--restart has left a connection to the broker open: either that command \
+    has no effect, or a proxy keeps connections open";
 
-pub(crate) fn run(address: &str, checks: &[&'static Check], options: &Options) -> ExitCode {
+pub(crate) fn run(
+    address: &str,
+    checks: &[&'static Check],
+    options: &Options,
+    report: Report,
+) -> ExitCode {
+    let mut checks = checks.to_vec();
+    checks.sort_by_key(|check| check.stage());
+    let stages: Vec<_> = checks.chunk_by(|first, second| first.stage() == second.stage()).collect();
+    let timeout = options.timeout.map_or(RUN_TIMEOUT, |it| Duration::from_secs(it.into()));
     let (sender, events) = mpsc::channel();
     let mut runner = Runner {
         address,
         options,
         id: format!("check-{:012x}", context::random() >> 16),
-        end: Instant::now() + RUN_TIMEOUT,
+        end: Instant::now() + timeout,
+        reserve: stages.iter().map(|_| RESERVE).sum(),
+        first_record: FirstRecord::default(),
         sender,
         events,
         resources: Vec::new(),
         writes_fail: false,
         failed_command: None,
         is_broker_gone: false,
-        report: Report::default(),
+        report,
     };
     let versions = match Connection::open(&runner.context("", runner.end), address) {
         Ok(connection) => connection.versions,
-        Err(came) => return report::not_checked(&format!("no broker at {address}. Got {came}")),
+        Err(came) => {
+            return runner.report.finish(Some(&format!("no broker at {address}. Got {came}")));
+        }
     };
-    let mut checks = checks.to_vec();
-    checks.sort_by_key(|check| check.stage());
-    for stage in checks.chunk_by(|first, second| first.stage() == second.stage()) {
+    report::introduce(&runner.id);
+    for stage in stages {
         runner.run_stage(stage, &versions);
+        runner.reserve -= RESERVE;
     }
     runner.clean_up();
     runner.report.finish(runner.failed_command.as_deref())
@@ -52,6 +71,9 @@ struct Runner<'a> {
     /// The start of all names of this run.
     id: String,
     end: Instant,
+    /// The time for all that follows this stage.
+    reserve: Duration,
+    first_record: FirstRecord,
     sender: Sender<Event>,
     events: Receiver<Event>,
     resources: Vec<Resource>,
@@ -63,30 +85,45 @@ struct Runner<'a> {
 
 impl Runner<'_> {
     fn context(&self, check: &str, end: Instant) -> Context {
-        Context::new(self.address, format!("{}-{check}", self.id), end, self.sender.clone())
+        let prefix = format!("{}-{check}", self.id);
+        Context::new(self.address, prefix, end, self.sender.clone(), self.first_record.clone())
     }
 
-    /// Checks get half of the remaining time, so that a silent broker leaves some for later ones.
+    /// A silent broker must leave some time for later checks, but never more than half of it.
     fn end_of_step(&self) -> Instant {
         let now = Instant::now();
-        now + self.end.saturating_duration_since(now) / 2
+        let left = self.end.saturating_duration_since(now);
+        now + left.saturating_sub(self.reserve).max(left / 2)
     }
 
     fn applies(&self, check: &Check, versions: &Versions) -> Result {
+        if let Some((_, reason)) = self.lacking(check, versions) {
+            return Err(reason);
+        }
         if self.failed_command.is_some() {
-            return Err(Error::Skipped(FAILED_COMMAND.into()));
+            return Err(Error::NotChecked(FAILED_COMMAND.into()));
         }
         if self.is_broker_gone {
-            return Err(Error::Skipped("the broker is gone".into()));
-        }
-        for &need in check.needs {
-            if let Need::Api(key, oldest) = need {
-                versions.highest(key, oldest..=i16::MAX)?;
-            } else if self.options.lacks(need) {
-                return Err(Error::Skipped(format!("it needs {need}")));
-            }
+            return Err(Error::NotChecked("the broker is gone".into()));
         }
         Ok(())
+    }
+
+    /// A need that is not met, and the reason to skip the check. It is `--strict` only if no other is.
+    fn lacking(&self, check: &Check, versions: &Versions) -> Option<(Need, Error)> {
+        let lacking = check.needs.iter().filter_map(|&need| match need {
+            Need::Api(key, oldest) => Some((need, versions.highest(key, oldest..=i16::MAX).err()?)),
+            _ if self.options.lacks(need) => {
+                Some((need, Error::Skipped(format!("it needs {need}"))))
+            }
+            _ => None,
+        });
+        lacking.min_by_key(|(need, _)| matches!(need, Need::Strict(_)))
+    }
+
+    fn is_required(&self, check: &Check, versions: &Versions) -> bool {
+        check.begins_with(&self.options.require)
+            && !matches!(self.lacking(check, versions), Some((Need::Strict(_), _)))
     }
 
     fn run_stage(&mut self, stage: &[&'static Check], versions: &Versions) {
@@ -99,10 +136,10 @@ impl Runner<'_> {
                 context.notify(Event::Ended(position, result));
             });
         }
-        let mut running = stage.len();
+        let mut results = Vec::new();
         let mut awaited = None;
         let mut waiting = Vec::new();
-        while running > 0
+        while results.len() < stage.len()
             && let Ok(event) = self.events.recv()
         {
             match event {
@@ -112,19 +149,21 @@ impl Runner<'_> {
                     waiting.push(reply);
                 }
                 Event::Ended(position, result) => {
-                    running -= 1;
                     self.is_broker_gone |= matches!(result, Err(Error::Gone(_)));
-                    if let Some(check) = stage.get(position) {
-                        self.report.add(check, &result);
-                    }
+                    results.push((position, result));
                 }
             }
-            if let Some(command) = awaited.take_if(|_| waiting.len() == running) {
+            if let Some(command) = awaited.take_if(|_| waiting.len() + results.len() == stage.len())
+            {
                 let end = self.run_for_checks(command).map(|()| self.end_of_step());
                 for reply in waiting.drain(..) {
                     _ = reply.send(end);
                 }
             }
+        }
+        results.sort_by_key(|(position, _)| *position);
+        for (check, (_, result)) in stage.iter().zip(results) {
+            self.report.add(check, result, self.is_required(check, versions));
         }
         // A check that has failed, or its command, must not leave the broker without storage.
         if self.writes_fail {
@@ -132,8 +171,12 @@ impl Runner<'_> {
         }
     }
 
-    /// Fails with the reason for which the checks that wait for the command are skipped.
+    /// Fails with the reason for which the checks that wait for the command have no result.
     fn run_for_checks(&mut self, command: Command) -> std::result::Result<(), &'static str> {
+        // The runner resumes writes at the end of the stage.
+        if Instant::now() >= self.end {
+            return Err(NO_TIME);
+        }
         let context = self.context("", self.end);
         let mut witness = match command {
             Command::Restart => context.briefly(|| Connection::open(&context, self.address)).ok(),
@@ -145,7 +188,7 @@ impl Runner<'_> {
         }
         // Without a restart, a broker that stores nothing would pass.
         if witness.as_mut().is_some_and(|it| context.briefly(|| it.negotiate()).is_ok()) {
-            return Err("--restart has left a connection to the broker open");
+            return Err(NO_RESTART);
         }
         Ok(())
     }
@@ -162,12 +205,17 @@ impl Runner<'_> {
         let start = Instant::now();
         let problem = match line.as_deref().map(shell) {
             Some(Ok(status)) if status.success() => None,
+            Some(Ok(status)) if matches!(command, Command::ResumeWrites) => {
+                Some(format!("{option} has ended with {status}. {REMEDY_FOR_A_STOP}"))
+            }
             Some(Ok(status)) => Some(format!("{option} has ended with {status}")),
             Some(Err(error)) => Some(format!("{option} cannot be run: {error}")),
             None => Some(format!("a check has used {option}, which is not among its needs")),
         };
         self.failed_command = self.failed_command.take().or(problem);
-        self.end += start.elapsed();
+        if self.options.timeout.is_none() {
+            self.end += start.elapsed();
+        }
     }
 
     fn clean_up(&mut self) {
@@ -185,15 +233,17 @@ impl Runner<'_> {
         let topics_removed = remove(topics);
         if let Err(problem) = groups_removed.and(topics_removed) {
             let text = format!("topics or groups named {}-* stay: {problem}", self.id);
-            report::note("note", &text);
+            report::note("note", &escaped(&text));
         }
     }
 }
 
 /// A broker that has stopped explains any failure, so no step is blamed for it.
 fn run_check(check: &Check, context: &Context) -> Result {
-    let result = (check.run)(context);
-    if !matches!(result, Ok(()) | Err(Error::Skipped(_)))
+    // The other checks of the stage would wait for this one for ever.
+    let result = panic::catch_unwind(AssertUnwindSafe(|| (check.run)(context)))
+        .unwrap_or_else(|_| Err(Error::NotChecked("the check has a bug, and has panicked".into())));
+    if result.as_ref().is_err_and(Error::is_failure)
         && let Err(Error::Retriable(came)) =
             context.briefly(|| Connection::open(context, &context.address))
     {
@@ -207,4 +257,17 @@ fn shell(line: &str) -> io::Result<process::ExitStatus> {
     let (program, option) = if cfg!(windows) { ("cmd", "/C") } else { ("sh", "-c") };
     let mut command = process::Command::new(program);
     command.args([option, line]).stdin(Stdio::null()).stdout(io::stderr()).status()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scenario_that_panics_has_no_result() {
+        let first = crate::checks::all().next().unwrap();
+        let check = Check { run: |_| panic!("a bug"), ..*first };
+        let result = run_check(&check, &Context::without_a_run(Instant::now()));
+        assert!(matches!(result, Err(Error::NotChecked(_))), "{result:?}");
+    }
 }

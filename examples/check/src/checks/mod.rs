@@ -71,6 +71,18 @@ impl Check {
         self.name.split('-').next().unwrap_or_default()
     }
 
+    pub(crate) fn begins_with(&self, words: &[String]) -> bool {
+        words.iter().any(|word| self.name.starts_with(word))
+    }
+
+    /// The page to which `repair` refers.
+    pub(crate) fn guide(&self) -> String {
+        match self.module() {
+            "transaction" => "docs/broker-layer.md".to_owned(),
+            module => format!("docs/modules/{module}.md"),
+        }
+    }
+
     pub(crate) fn stage(&self) -> Stage {
         use ApiKey::{DeleteGroups, DeleteRecords, DeleteTopics};
         let deletes =
@@ -103,7 +115,11 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Check> {
 
 /// The result of a check that has seen no write fail, and so has shown nothing.
 fn writes_did_not_fail() -> Error {
-    Error::Skipped("the broker has acknowledged a write after --fail-writes".into())
+    let reason = "the broker has acknowledged a write after --fail-writes: either that command has \
+        no effect, or the broker acknowledges what it could not store. If it stores batches and \
+        commits apart, and the command hits only one of them, add --skip producer-write or --skip \
+        group-write";
+    Error::NotChecked(reason.into())
 }
 
 /// A broker may retry a failed write, and hold its response back. Returns the time after which a

@@ -247,11 +247,11 @@ mod tests {
     use std::net::TcpListener;
 
     #[test]
-    fn a_wait_that_the_end_of_the_run_cuts_short_skips_its_check() -> io::Result<()> {
+    fn a_wait_that_the_end_of_the_run_cuts_short_gives_no_result() -> io::Result<()> {
         let silent = TcpListener::bind("127.0.0.1:0")?;
         for (seconds_left, is_cut_short) in [(0, true), (3600, false)] {
             let end = Instant::now() + Duration::from_secs(seconds_left);
-            let context = &Context::new("", String::new(), end, mpsc::channel().0);
+            let context = &Context::without_a_run(end);
             let stream = TcpStream::connect(silent.local_addr()?)?;
             let connection =
                 Connection { context, versions: Versions::default(), stream, correlation_id: 0 };
@@ -259,7 +259,7 @@ mod tests {
             assert!(
                 matches!(
                     (&result, is_cut_short),
-                    (Err(Error::Skipped(_)), true) | (Ok(false), false)
+                    (Err(Error::NotChecked(_)), true) | (Ok(false), false)
                 ),
                 "{result:?}"
             );

@@ -37,6 +37,23 @@ impl<'a> Log<'a> {
     }
 
     pub(crate) fn of(context: &'a Context, partition: Partition) -> Result<Self> {
+        Self::require_records(context)?;
+        Self::open(context, partition)
+    }
+
+    /// Writes and reads one record for the whole run. If that fails, each check that needs records
+    /// has the same failed set-up, which is reported once.
+    pub(crate) fn require_records(context: &'a Context) -> Result {
+        let problem = context.first_record.get_or_init(|| {
+            let log = Topic::new(context).and_then(|it| Self::open(context, it.partition(0)));
+            // Each check finds out for itself whether it applies, and whether it has time.
+            let error = log.and_then(|mut log| log.read()).err().filter(Error::is_failure)?;
+            Some(format!("{error}, when it wrote and read a first record"))
+        });
+        problem.clone().map_or(Ok(()), |came| Err(Error::Unexpected(came)))
+    }
+
+    fn open(context: &'a Context, partition: Partition) -> Result<Self> {
         let client = Client::new(context, Target::Leader(partition.clone()));
         let mut log = Self { partition, start: 0, end: 0, client };
         log.start = log.append()?;

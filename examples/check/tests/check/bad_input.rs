@@ -18,13 +18,17 @@ use std::time::Duration;
 fn a_wrong_call_ends_with_2_before_any_request() {
     let proxy = Proxy::start([]);
     let address = &*proxy.address;
-    let calls: [(&[&str], &str); 7] = [
+    let calls: [(&[&str], &str); 11] = [
         (&[], "ADDRESS"),
         (&["9092"], "expected one HOST:PORT"),
         (&[&format!("PLAINTEXT://{address}")], "expected one HOST:PORT"),
         (&[address, "--only", "session"], "no name of a check begins with that word"),
         (&[address, "--skip", ""], "no name of a check begins with that word"),
         (&[address, "--only", "fetch", "--skip", "f"], "leaves no check"),
+        (&[address, "--require", "session"], "no name of a check begins with that word"),
+        (&[address, "--only=fetch", "--require=group"], "leave no check for --require group"),
+        (&[address, "--timeout=0"], "--timeout"),
+        (&[address, "--junit=."], "--junit cannot create its file"),
         (&[address, "--fail-writes", "true"], "--resume-writes"),
     ];
     for (arguments, message) in calls {

@@ -1,12 +1,12 @@
 //! The options `--restart`, `--fail-writes` and `--resume-writes`.
 
 use crate::proxy::{Hook, Proxy};
-use crate::{Run, listed_names, program};
+use crate::{Run, listed_names, program, side_by_side};
 use std::io::{BufRead, BufReader};
 use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 use std::process::{self, Command, Stdio};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -35,7 +35,7 @@ pub(crate) fn run_with_commands(proxy: &Proxy, arguments: &[&str]) -> Run {
                     fs::write(&pipe, "").unwrap();
                     executed.unwrap();
                 }
-                line + "\n"
+                if line.starts_with("info: ") { String::new() } else { line + "\n" }
             };
             lines.map(execute).collect()
         });
@@ -100,16 +100,56 @@ fn a_command_that_fails_ends_the_run_but_resumes_writes() {
 }
 
 #[test]
-fn a_command_without_effect_lets_no_check_pass() {
-    let proxy = Proxy::start([]);
+fn a_command_without_effect_ends_the_run_with_2_though_other_checks_pass() {
     let commands = ["--restart=true", "--fail-writes=true", "--resume-writes=true"];
-    let checks = ["--only=producer-write-order", "--only=producer-restart-ids"];
-    let run = Run::of(&[&[&*proxy.address][..], &commands, &checks].concat());
-    assert_eq!(
-        run.output,
-        "skip  producer-restart-ids: --restart has left a connection to the broker open\n\
-         skip  producer-write-order: the broker has acknowledged a write after --fail-writes\n\
-         0 passed, 0 failed, 2 skipped\n"
+    let acknowledged = "either that command has no effect, or the broker acknowledges what it";
+    let cases = [
+        ("producer-restart-ids", "either that command has no effect, or a proxy keeps"),
+        ("producer-write-order", acknowledged),
+        ("group-write-error", acknowledged),
+        ("group-write-error", "--skip producer-write or --skip group-write\n"),
+    ];
+    side_by_side(cases, |(name, reason)| {
+        let proxy = Proxy::start([]);
+        let checks = ["--only=producer-new-ids", "--only", name];
+        let run = Run::of(&[&[&*proxy.address][..], &commands, &checks].concat());
+        assert_eq!((run.names("ok"), run.names("skip")), (vec!["producer-new-ids"], vec![name]));
+        assert!(run.output.contains(reason), "{run:#?}");
+        assert!(run.errors.starts_with(&format!("error: {name} has no result: ")), "{run:#?}");
+        assert_eq!(run.status, Some(2));
+    });
+}
+
+#[test]
+fn a_failure_outweighs_a_command_without_effect() {
+    let proxy = Proxy::start([crate::report::repeats_ids()]);
+    let checks = ["--only=producer-new-ids", "--only=group-restart-topic-id"];
+    let run = Run::of(&[&[&*proxy.address, "--restart=true"][..], &checks].concat());
+    assert!(run.output.ends_with("0 passed, 1 failed, 1 skipped\n"), "{run:#?}");
+    assert_eq!(run.status, Some(1));
+}
+
+#[test]
+fn a_broker_that_stops_at_a_failed_write_gets_one_failure_with_the_remedy() {
+    let has_stopped = AtomicBool::new(false);
+    let stops = Hook::on_frames(None, move |call, frame| {
+        let stops = call.writes_fail();
+        let has_stopped = has_stopped.fetch_or(stops, Ordering::SeqCst) || stops;
+        if has_stopped { None } else { call.forward_frame(&frame) }
+    });
+    let run = run_with_commands(&Proxy::start([stops]), &["--only=producer-write"]);
+    assert_eq!(run.names("FAIL").len(), 1, "{run:#?}");
+    assert!(run.output.contains("let --resume-writes start it again.\n"), "{run:#?}");
+}
+
+#[test]
+fn the_time_of_commands_counts_against_the_timeout_and_writes_resume() {
+    let proxy = Proxy::start([]);
+    let commands = ["--fail-writes=sleep 20", "--resume-writes=echo resumed", "--timeout=20"];
+    let run = Run::of(&[&[&*proxy.address, "--only=group-write-error"][..], &commands].concat());
+    assert!(
+        run.output.starts_with("skip  group-write-error: the run had no time left"),
+        "{run:#?}"
     );
-    assert_eq!((run.status, &*run.errors), (Some(2), "error: no check ran\n"));
+    assert!(run.status == Some(2) && run.errors.starts_with("resumed\n"), "{run:#?}");
 }

@@ -16,10 +16,13 @@ mod commands;
 mod mistakes;
 #[cfg_attr(not(unix), allow(dead_code, reason = "those two modules use the rest"))]
 mod proxy;
+mod report;
 mod right_brokers;
 
 use std::process::{Command, Output};
 use std::thread;
+
+const MODULES: [&str; 4] = ["producer", "fetch", "group", "transaction"];
 
 fn program() -> Command {
     Command::new(env!("CARGO_BIN_EXE_kafka-coordination-check"))
@@ -28,7 +31,9 @@ fn program() -> Command {
 #[derive(Debug)]
 struct Run {
     status: Option<i32>,
+    /// Standard output, without the summaries of the modules.
     output: String,
+    /// Standard error, without the notes that each run begins with.
     errors: String,
 }
 
@@ -49,10 +54,12 @@ impl Run {
 impl From<Output> for Run {
     fn from(output: Output) -> Self {
         let text = |bytes| String::from_utf8(bytes).unwrap();
+        let (lines, errors) = (text(output.stdout), text(output.stderr));
+        let is_summary = |line: &&str| MODULES.contains(&line.split(':').next().unwrap());
         Self {
             status: output.status.code(),
-            output: text(output.stdout),
-            errors: text(output.stderr),
+            output: lines.split_inclusive('\n').filter(|it| !is_summary(it)).collect(),
+            errors: errors.split_inclusive('\n').filter(|it| !it.starts_with("info: ")).collect(),
         }
     }
 }
@@ -80,7 +87,7 @@ fn each_check_can_be_selected_alone_and_has_a_guide() {
     for name in &names {
         assert_eq!(names.iter().filter(|it| it.starts_with(name)).count(), 1, "{name}");
         let module = name.split('-').next().unwrap();
-        assert!(["producer", "fetch", "group"].contains(&module), "{name}");
+        assert!(MODULES.contains(&module), "{name}");
     }
     let selected = Run::of(&["--list", "--only", "fetch", "--only=group-join", "--skip=fetch-s"]);
     let is_selected = |name: &&String| {

@@ -165,7 +165,11 @@ fn a_run_removes_its_own_topics_and_groups_and_no_others() {
         assert_eq!((run.status, &*run.errors), (Some(0), ""), "{run:#?}");
     }
     let [created, deleted, deleted_groups] = &*names.lock().unwrap();
-    assert_eq!((created.len(), deleted_groups.len()), (6, 4));
+    assert_eq!(
+        (created.len(), deleted_groups.len()),
+        (6 + 2, 4),
+        "each run has a topic for its first record"
+    );
     assert_eq!(created, deleted);
 }
 

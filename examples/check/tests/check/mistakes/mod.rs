@@ -31,7 +31,10 @@ fn each_mistake_fails_its_check() {
     let staggered = cases().inspect(|_| thread::sleep(Duration::from_millis(200)));
     side_by_side(staggered, |(name, mistake, came)| {
         let run = run_with_commands(&Proxy::start([mistake]), &["--strict", "--only", name]);
-        let guide = format!(" See docs/modules/{}.md, ", name.split('-').next().unwrap());
+        let guide = match name.split('-').next().unwrap() {
+            "transaction" => " See docs/broker-layer.md, ".to_owned(),
+            module => format!(" See docs/modules/{module}.md, "),
+        };
         let mut rest = &*run.output;
         for part in [&format!("FAIL  {name}: Sent "), ". Expected ", ". Got ", came, &guide] {
             rest = rest.split_once(part).unwrap_or_else(|| panic!("no {part:?} in {run:#?}")).1;
