@@ -4,12 +4,15 @@ use super::{Check, Need};
 use crate::client::{Fetch, Fetched, Log, Partition};
 use crate::context::{Context, random};
 use crate::error::{Blame, Error, Result, require};
+use kafka_protocol::ResponseError::OffsetOutOfRange;
 use kafka_protocol::messages::ApiKey;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
 /// A `max_wait_ms` that even a slow broker does not need for a response that is due.
 pub(super) const LONG_WAIT: Duration = Duration::from_secs(20);
+/// A broker may repeat a partition, or return early, a few times for reasons of its own.
+pub(super) const TRIES: usize = 5;
 
 pub(super) const CHECKS: &[Check] = &[
     Check {
@@ -21,7 +24,8 @@ pub(super) const CHECKS: &[Check] = &[
         repair: "step 2",
         run: |context| {
             let log = readable_log(context)?;
-            await_first_record(&log, &Fetch { is_oldest: true, ..log.fetch_from_start() }).blamed()
+            let fetch = Fetch { is_oldest: true, ..log.fetch_from_start() };
+            at_both_levels(|level| await_record(&log, &fetch.at(level)).blamed())
         },
     },
     Check {
@@ -32,32 +36,40 @@ pub(super) const CHECKS: &[Check] = &[
         harm: "A consumer never gets past a large batch",
         repair: "\"The code\": the first batch of a response may exceed the limits",
         run: |context| {
-            let log = readable_log(context)?;
-            await_first_record(&log, &log.fetch_from_start().with_limits_of_one_byte()).blamed()
+            let mut log = readable_log(context)?;
+            let offset = log.append_large()?;
+            let fetch = Fetch::of([(&log.partition, offset)]).with_small_limits();
+            at_both_levels(|level| await_record(&log, &fetch.at(level)).blamed())
         },
     },
     Check {
         name: "fetch-byte-limits",
         needs: &[],
-        sent: "fetches of six batches, with one byte as the limit of the response or the partition",
+        sent: "fetches of two partitions with four batches of 4 kB each, and with lower limits",
         expected: "only the first batches",
         harm: "A consumer with a backlog gets more than its memory takes",
         repair: "\"The code\": `poll` applies the byte limits",
+        run: require_byte_limits,
+    },
+    Check {
+        name: "fetch-max-wait",
+        needs: &[],
+        sent: "fetches that may wait, at the start and at the end of a partition",
+        expected: "records at once, and otherwise a response once max_wait_ms has passed",
+        harm: "Records are late, or an idle consumer polls without a pause or times out",
+        repair: "step 5",
         run: |context| {
-            let mut log = readable_log(context)?;
-            let mut last = log.start;
-            for _ in 0..5 {
-                last = log.append()?;
-            }
-            let fetches = [
-                ("max_bytes", Fetch { max_bytes: 1, ..log.fetch_from_start() }),
-                ("partition_max_bytes", Fetch { partition_max_bytes: 1, ..log.fetch_from_start() }),
-            ];
-            for (limit, fetch) in fetches {
-                let fetched = context.retry(|| log.connect()?.fetch(&fetch)?.successful())?;
-                require(!fetched.has(&log.partition, last), format!("all despite {limit}"))?;
-            }
-            Ok(())
+            let log = readable_log(context)?;
+            let waits = |level| {
+                let (mut connection, start) = (log.connect()?, Instant::now());
+                connection
+                    .fetch(&Fetch { max_wait: LONG_WAIT, ..log.fetch_from_start().at(level) })?;
+                require_before_timeout(start)?;
+                require_waits(&log.fetch_from_end().at(level), |it| {
+                    connection.fetch(it)?.successful()
+                })
+            };
+            at_both_levels(|level| context.retry(|| waits(level)).blamed())
         },
     },
     Check {
@@ -89,55 +101,143 @@ pub(super) const CHECKS: &[Check] = &[
             let log = readable_log(context)?;
             let missing = log.partition.topic.missing_partition(context)?;
             let fetch = Fetch { max_wait: LONG_WAIT, ..Fetch::of([(&missing, 0)]) };
-            let mut connection = log.connect()?;
-            let start = Instant::now();
-            require_retriable_error(connection.fetch(&fetch), &missing)?;
-            require_before_timeout(start)
+            at_both_levels(|level| {
+                let (mut connection, start) = (log.connect()?, Instant::now());
+                require_retriable_error(connection.fetch(&fetch.at(level)), &missing)?;
+                require_before_timeout(start)
+            })
         },
     },
     Check {
         name: "fetch-unknown-topic-id",
         needs: &[Need::Api(ApiKey::Fetch, 13)],
         sent: "a fetch with a topic id that no topic has",
-        expected: "UNKNOWN_TOPIC_ID (100)",
+        expected: "a retriable error, such as UNKNOWN_TOPIC_ID (100)",
         harm: "A consumer of a new or deleted topic stalls, or reads another topic",
         repair: "step 3",
         run: |context| {
             let log = readable_log(context)?;
             let mut unknown = log.partition.clone();
             unknown.topic.id = Uuid::from_u64_pair(random(), random());
-            require_retriable_error(log.connect()?.fetch(&Fetch::of([(&unknown, 0)])), &unknown)
+            let fetch = Fetch::of([(&unknown, 0)]);
+            at_both_levels(|it| {
+                require_retriable_error(log.connect()?.fetch(&fetch.at(it)), &unknown)
+            })
         },
     },
 ];
 
+/// Passes `is_read_committed`. Java's consumer has the first level by default, librdkafka the second.
+pub(super) fn at_both_levels(mut scenario: impl FnMut(bool) -> Result) -> Result {
+    scenario(false)?;
+    scenario(true).map_err(|error| match error {
+        Error::Mistake(came) => Error::Mistake(format!("{came}, with read_committed")),
+        other => other,
+    })
+}
+
 /// A log whose record an ordinary fetch has returned.
-fn readable_log(context: &Context) -> Result<Log<'_>> {
+pub(super) fn readable_log(context: &Context) -> Result<Log<'_>> {
     let log = Log::new(context)?;
-    await_first_record(&log, &log.fetch_from_start())?;
+    await_record(&log, &log.fetch_from_start())?;
     Ok(log)
 }
 
-/// A fetch waits at the end of a log. The change must end that wait, with records or an error.
-fn require_end_of_wait(context: &Context, change: impl FnOnce(&mut Log<'_>) -> Result) -> Result {
-    let mut log = readable_log(context)?;
-    let mut connection = log.connect()?;
-    let start = Instant::now();
-    _ = connection.send_fetch(&Fetch { max_wait: LONG_WAIT, ..log.fetch_from_end() })?;
-    // This lets the fetch arrive first. If it does not, the check passes.
-    connection.responds_within(Duration::from_millis(500))?;
-    change(&mut log)?;
-    connection.responds_within(LONG_WAIT)?;
-    require_before_timeout(start)
+fn require_byte_limits(context: &Context) -> Result {
+    let [mut first, mut second] = Log::pair(context)?;
+    let starts = [first.append_large()?, second.append_large()?];
+    let mut lasts = starts;
+    for _ in 0..3 {
+        lasts = [first.append_large()?, second.append_large()?];
+    }
+    let both = Fetch::of([(&first.partition, starts[0]), (&second.partition, starts[1])]);
+    // Each fetch must lack one of the two records. With 20 kB, either partition alone would fit.
+    let fetches = [
+        ("both partitions despite max_bytes", Fetch { max_bytes: 1 << 10, ..both.clone() }, starts),
+        ("all despite max_bytes", Fetch { max_bytes: 20 << 10, ..both.clone() }, lasts),
+        (
+            "all despite partition_max_bytes",
+            Fetch { partition_max_bytes: 6 << 10, ..both.clone() },
+            lasts,
+        ),
+    ];
+    await_record(&first, &both)?;
+    at_both_levels(|level| {
+        fetches.iter().try_for_each(|(came, fetch, [one, other])| {
+            let fetched =
+                context.retry(|| first.connect()?.fetch(&fetch.at(level))?.successful())?;
+            require(
+                !fetched.has(&first.partition, *one) || !fetched.has(&second.partition, *other),
+                came,
+            )
+        })
+    })
 }
 
-/// Repeats the fetch until its response has the log's first record.
-fn await_first_record(log: &Log<'_>, fetch: &Fetch) -> Result {
-    log.context().retry(|| {
-        let fetched = log.connect()?.fetch(fetch)?.successful()?;
-        let has_record = fetched.has(&log.partition, log.start);
-        has_record.then_some(()).ok_or_else(|| Error::Retriable("responses without records".into()))
+/// Most of these fetches at the end of a log must wait.
+pub(super) fn require_waits(
+    fetch: &Fetch,
+    mut send: impl FnMut(&Fetch) -> Result<Fetched>,
+) -> Result {
+    let mut waits = 0;
+    for _ in 0..TRIES {
+        let start = Instant::now();
+        send(fetch)?;
+        waits += usize::from(start.elapsed() >= fetch.max_wait / 2);
+        if waits > TRIES / 2 {
+            return Ok(());
+        }
+    }
+    require(false, "responses without any wait")
+}
+
+/// A fetch waits at the end of a log. The change must end that wait, with records or an error.
+fn require_end_of_wait(context: &Context, change: impl Fn(&mut Log<'_>) -> Result) -> Result {
+    let attempt = |level| {
+        let mut log = readable_log(context)?;
+        let (fetch, end) =
+            (Fetch { max_wait: LONG_WAIT, ..log.fetch_from_end().at(level) }, log.end);
+        let (mut connection, start) = (log.connect()?, Instant::now());
+        let pending = connection.send_fetch(&fetch)?;
+        // This lets the fetch arrive first.
+        if connection.responds_within(Duration::from_millis(500))? {
+            connection.fetched(&pending, &fetch.listed)?;
+            return Err(Error::Skipped("the broker lets no fetch wait".into()));
+        }
+        change(&mut log)?;
+        let fetched = connection.fetched(&pending, &fetch.listed).blamed()?;
+        // A client also gets the batch if an empty response makes it ask again.
+        if log.end > end && fetched.successful().blamed()?.records(&log.partition).is_empty() {
+            await_record(&log, &fetch).blamed()?;
+        }
+        require_before_timeout(start)
+    };
+    // Each attempt takes a topic, so there are only a few.
+    at_both_levels(|level| {
+        let is_final = |it: &Result| !matches!(it, Err(Error::Retriable(_) | Error::Skipped(_)));
+        let result = (1..TRIES).map(|_| attempt(level)).find(is_final);
+        match result.unwrap_or_else(|| attempt(level)) {
+            Err(Error::Retriable(came)) => require(false, came),
+            result => result,
+        }
     })
+}
+
+/// Repeats the fetch until its response has the record at its first position.
+pub(super) fn await_record(log: &Log<'_>, fetch: &Fetch) -> Result {
+    let offset = fetch.listed.first().map_or(log.start, |(_, offset)| *offset);
+    log.context().retry(|| {
+        let has_record = log.connect()?.fetch(fetch)?.successful()?.has(&log.partition, offset);
+        let came = format!("responses without the record at offset {offset}");
+        has_record.then_some(()).ok_or(Error::Retriable(came))
+    })
+}
+
+pub(super) fn is_out_of_range(fetched: Fetched, partition: &Partition) -> Result<bool> {
+    match fetched.part(partition) {
+        Some(part) if part.error_code == OffsetOutOfRange.code() => Ok(true),
+        _ => fetched.successful().map(|_| false),
+    }
 }
 
 /// A closed connection counts too, since a client then asks for the metadata again.

@@ -7,8 +7,10 @@ mod assignments;
 mod fetches;
 mod members;
 mod offsets;
+mod positions;
 mod producer_storage;
 mod producers;
+mod records;
 mod sessions;
 
 use crate::context::Context;
@@ -104,7 +106,9 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Check> {
     let lists = [
         producers::CHECKS,
         producer_storage::CHECKS,
+        records::CHECKS,
         fetches::CHECKS,
+        positions::CHECKS,
         sessions::CHECKS,
         members::CHECKS,
         offsets::CHECKS,

@@ -1,11 +1,10 @@
 //! Idempotent producers through restarts and failed writes.
 
-use super::producers::{require_duplicates, store_and_retry};
+use super::producers::{require_duplicates, require_unknown_producer, store_and_retry};
 use super::{Check, Need, hold_time, writes_did_not_fail};
 use crate::client::{Batch, Connection, Log, Produced, Producer};
 use crate::context::{Command, Context};
 use crate::error::{Blame, Error, Result, require};
-use kafka_protocol::ResponseError::UnknownProducerId;
 use kafka_protocol::messages::ApiKey;
 use std::time::Duration;
 
@@ -36,7 +35,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "two batches, and after a restart the second again and a third",
         expected: "each to be stored once, and the retry to get the same offset",
         harm: "A client that misses a response in a crash stores its records twice, or fails",
-        repair: "steps 3 and 7",
+        repair: "steps 3 and 4",
         run: |context| retry_after_restart::<3>(context, Duration::ZERO, 1),
     },
     Check {
@@ -45,7 +44,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "five batches, and after a restart all five again and a sixth",
         expected: "each to be stored once, and its retry to get the same offset",
         harm: "A client with several batches in flight in a crash stores them twice, or fails",
-        repair: "steps 3 and 7",
+        repair: "steps 3 and 4",
         run: |context| retry_after_restart::<6>(context, Duration::ZERO, 5),
     },
     Check {
@@ -54,7 +53,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "two batches of two days ago, and after a restart the second again and a third",
         expected: "each to be stored once, and the retry to get the same offset",
         harm: "A producer of old records, such as a mirror, stores its retries twice",
-        repair: "steps 2, 3 and 11: use `recommended()`, and pass the current time",
+        repair: "step 3: pass the current time",
         run: |context| retry_after_restart::<3>(context, TWO_DAYS, 1),
     },
     Check {
@@ -63,7 +62,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "the first batches of two producers while writes fail, and then their second ones",
         expected: "closed connections or retriable errors, and no batch to overtake another",
         harm: "The first batch fails or is lost, and librdkafka reports a lost one as delivered",
-        repair: "steps 5 and 9",
+        repair: "steps 2, 4 and 5",
         run: |context| {
             let mut log = Log::new(context)?;
             let [a0, a2] = Producer::new(context, 'a')?.batches();
@@ -89,7 +88,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a producer's second batch while writes fail, its retry, and a third batch",
         expected: "each to be stored once",
         harm: "Records are acknowledged and lost, or are stored twice",
-        repair: "steps 4 and 8: commit only after the write, and else replace the state",
+        repair: "steps 3 and 4: report the outcome, and load whenever `needs_load` says so",
         run: |context| {
             let mut log = Log::new(context)?;
             let batches = Producer::new(context, 'a')?.batches();
@@ -111,7 +110,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a batch while writes fail, its retry if it fails, and a fetch after a restart",
         expected: "that batch",
         harm: "A crash loses acknowledged records",
-        repair: "steps 4 and 5: commit and respond only after a successful write",
+        repair: "step 4: report the outcome to `finish_write`, and respond with its result",
         run: |context| {
             let mut log = Log::new(context)?;
             let (first, second) = (Batch::plain(0), Batch::plain(1));
@@ -134,22 +133,26 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         name: "producer-write-ids",
         needs: &[Need::FailedWrites, Need::Restart],
-        sent: "InitProducerId while writes fail, and after a restart",
+        sent: "InitProducerId and a batch while writes fail, and InitProducerId after a restart",
         expected: "no id to repeat",
         harm: "The second producer's batches count as duplicates, and are lost",
         repair: "step 1: respond only once the counter is stored",
         run: |context| {
-            let hold_time = hold_time(|| Producer::new(context, 'a'))?;
+            let mut log = Log::new(context)?;
+            let id_time = hold_time(|| Producer::new(context, 'a'))?;
             let mut connection = context.retry(|| Connection::open(context, &context.address))?;
-            context.run(Command::FailWrites)?;
-            let pending = connection.ask_for_id();
-            connection.responds_within(hold_time)?;
-            context.run(Command::ResumeWrites)?;
+            let mut pending = None;
+            // An id from a reserved block needs no write, so only a batch shows that writes fail.
+            let writes = fail_writes_after(&mut log, &[&Batch::plain(0)], || {
+                pending = connection.ask_for_id().ok();
+                connection.responds_within(id_time).map(drop)
+            })?;
             // An error assigns no id.
-            let assigned = pending.and_then(|pending| connection.id_and_epoch(&pending));
+            let assigned = pending.and_then(|pending| connection.id_and_epoch(&pending).ok());
             let mut ids = assigned.iter().map(|(id, _)| *id).collect();
             context.run(Command::Restart)?;
-            require_new_ids(context, &mut ids)
+            require_new_ids(context, &mut ids)?;
+            skip_unless_failed(&writes)
         },
     },
     Check {
@@ -158,7 +161,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a batch, DeleteRecords for the whole log, and after a restart the next batch",
         expected: "that batch to be stored",
         harm: "librdkafka fails fatally once retention has emptied a partition",
-        repair: "step 3: call `set_map_end_offset`",
+        repair: "step 3: pass the offsets of the log, also if it is empty",
         run: |context| {
             let mut log = Log::new(context)?;
             let [first, second] = Producer::new(context, 'a')?.batches();
@@ -166,13 +169,7 @@ pub(super) const CHECKS: &[Check] = &[
             log.delete_records()?;
             context.run(Command::Restart)?;
             log.find_again()?;
-            let stored =
-                context.retry(|| match log.connect()?.produce(&log.partition, &second)? {
-                    // Kafka up to 2.4 responds so, and clients then start a new epoch.
-                    Produced::Refused(UnknownProducerId, _) => Ok(None),
-                    produced => produced.offset().blamed().map(|_| Some(&second)),
-                })?;
-            log.read()?.require(stored)
+            require_unknown_producer(&mut log, &second)
         },
     },
 ];
@@ -192,12 +189,13 @@ fn retry_after_restart<const N: usize>(context: &Context, age: Duration, retries
     let mut log = Log::new(context)?;
     let batches: [Batch; N] = Producer::new(context, 'a')?.with_records_aged(age).batches();
     let (before, after) = batches.split_at(N - 1);
-    let offsets = store_and_retry(&mut log, before)?;
+    let (earlier, retried) = before.split_at(before.len() - retries);
+    log.store_all(earlier)?;
+    let offsets = store_and_retry(&mut log, retried)?;
     context.run(Command::Restart)?;
     log.find_again()?;
     log.read()?.require(before).map_err(Error::in_set_up)?;
-    let kept = before.len() - retries;
-    require_duplicates(&mut log, before.split_at(kept).1, offsets.split_at(kept).1)?;
+    require_duplicates(&mut log, retried, &offsets)?;
     log.store_all(after).blamed()?;
     log.read()?.require(&batches)
 }
@@ -212,25 +210,38 @@ struct Write<'a> {
 
 /// Sends these batches between the two commands, one after the other.
 fn fail_writes<'a>(log: &mut Log<'a>, batches: &[&Batch]) -> Result<Vec<Write<'a>>> {
+    fail_writes_after(log, batches, || Ok(()))
+}
+
+/// `first` runs before the batches are sent, when writes already fail.
+fn fail_writes_after<'a>(
+    log: &mut Log<'a>,
+    batches: &[&Batch],
+    first: impl FnOnce() -> Result,
+) -> Result<Vec<Write<'a>>> {
     let context = log.context();
     let hold_time = hold_time(|| log.append())?;
     let connections = batches.iter().map(|_| log.connect()).collect::<Result<Vec<_>>>()?;
     context.run(Command::FailWrites)?;
+    first()?;
     let mut sent = Vec::new();
     for (mut connection, batch) in connections.into_iter().zip(batches) {
         let in_flight = connection.send_batch(&log.partition, batch)?;
-        let was_held = !connection.responds_within(hold_time)?;
-        sent.push((connection, in_flight, was_held));
+        connection.responds_within(hold_time)?;
+        sent.push((connection, in_flight));
     }
+    // A response may have come while a later batch was waiting.
+    let responded = sent.iter().map(|(connection, _)| connection.responds_within(Duration::ZERO));
+    let responded = responded.collect::<Result<Vec<_>>>()?;
     context.run(Command::ResumeWrites)?;
-    let writes = sent.into_iter().map(|(mut connection, in_flight, was_held)| {
+    let writes = sent.into_iter().zip(responded).map(|((mut connection, in_flight), responded)| {
         let produced = connection.produced(in_flight)?;
-        Ok(Write { connection, produced, was_held })
+        Ok(Write { connection, produced, was_held: !responded })
     });
     writes.collect()
 }
 
 fn skip_unless_failed(writes: &[Write<'_>]) -> Result {
-    let has_failed = writes.iter().any(|it| it.was_held || !it.produced.is_acknowledged());
+    let has_failed = writes.iter().all(|it| it.was_held || !it.produced.is_acknowledged());
     if has_failed { Ok(()) } else { Err(writes_did_not_fail()) }
 }

@@ -65,7 +65,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "each of five batches on two connections at once",
         expected: "each to be stored once",
         harm: "A retry after a timeout is stored beside its original",
-        repair: "step 4: hold the lock from the check to the commit",
+        repair: "step 4: pass each batch to `begin_write`, under the lock of its log",
         run: |context| {
             let mut log = Log::new(context)?;
             let batches: [Batch; 6] = Producer::new(context, 'a')?.batches();
@@ -88,7 +88,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "each of five batches on a connection that closes at once, and then again",
         expected: "each to be stored once",
         harm: "A client that loses its connection stores its records twice",
-        repair: "step 4: commit each written batch, also if its client has gone",
+        repair: "step 4: write in a task that is never cancelled",
         run: |context| {
             let mut log = Log::new(context)?;
             let batches: [Batch; 6] = Producer::new(context, 'a')?.batches();
@@ -109,7 +109,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "five batches on one connection, without waiting for responses",
         expected: "them to be stored in order",
         harm: "An ordinary producer's records are reordered, or fail",
-        repair: "\"The code\": handle the requests of a connection in order",
+        repair: "step 4: keep the order of the connection",
         run: |context| {
             let mut log = Log::new(context)?;
             let batches: [Batch; 5] = Producer::new(context, 'a')?.batches();
@@ -132,7 +132,7 @@ pub(super) const CHECKS: &[Check] = &[
         name: "producer-gap",
         needs: &[],
         sent: "a producer's first batch, and then its third",
-        expected: "OUT_OF_ORDER_SEQUENCE_NUMBER (45)",
+        expected: "OUT_OF_ORDER_SEQUENCE_NUMBER (45), or another error after which clients retry",
         harm: "A batch overtakes a lost one, whose records then go missing",
         repair: "step 4",
         run: |context| {
@@ -144,7 +144,7 @@ pub(super) const CHECKS: &[Check] = &[
         name: "producer-overlap",
         needs: &[],
         sent: "a batch with the sequence numbers 0 and 1, and then one with 1 and 2",
-        expected: "OUT_OF_ORDER_SEQUENCE_NUMBER (45)",
+        expected: "OUT_OF_ORDER_SEQUENCE_NUMBER (45), or another error after which clients retry",
         harm: "Some records of such a batch are stored twice, or lost",
         repair: "step 4",
         run: |context| {
@@ -156,7 +156,7 @@ pub(super) const CHECKS: &[Check] = &[
         name: "producer-old-epoch",
         needs: &[],
         sent: "a batch, one of the producer's next epoch, and then the old epoch's second batch",
-        expected: "the first two to be stored, and INVALID_PRODUCER_EPOCH (47) for the third",
+        expected: "only the third to fail, with an error of fencing (47, 90) or a retriable one",
         harm: "After an error, a client's records are lost, or are stored twice",
         repair: "step 4",
         run: |context| {
@@ -170,51 +170,75 @@ pub(super) const CHECKS: &[Check] = &[
         name: "producer-mixed",
         needs: &[],
         sent: "batches of two producers in turn, and batches without a producer id",
-        expected: "all to be stored in order, at the offsets of their responses",
-        harm: "Records are lost or fail, or clients report wrong offsets",
+        expected: "all to be stored in order",
+        harm: "Records are lost, or fail",
         repair: "step 4",
         run: |context| {
             let mut log = Log::new(context)?;
             let [a0, a2] = Producer::new(context, 'a')?.batches();
             let [b0, b2] = Producer::new(context, 'b')?.batches();
             let batches = [a0, b0, Batch::plain(0), a2, Batch::plain(1), b2];
-            let offsets = log.store_all(&batches).blamed()?;
-            let stored = log.read()?;
-            stored.require(&batches)?;
-            for (batch, offset) in batches.iter().zip(offsets).filter(|(it, _)| it.is_idempotent())
-            {
-                let actual = stored.offset_of(batch).unwrap_or(-1);
-                let came = format!("the offset {offset} for a batch at offset {actual}");
-                require(offset == actual || offset == -1, came)?;
-            }
-            Ok(())
+            log.store_all(&batches).blamed()?;
+            log.read()?.require(&batches)
+        },
+    },
+    Check {
+        name: "producer-first-sequence",
+        needs: &[],
+        sent: "a producer's first batch with the sequence number 7, to a log that has a record",
+        expected: "it to be stored, or UNKNOWN_PRODUCER_ID (59)",
+        harm: "A producer fails fatally once the broker has forgotten it",
+        repair: "step 4",
+        run: |context| {
+            let mut log = Log::new(context)?;
+            require_unknown_producer(&mut log, &Producer::new(context, 'a')?.batch_at(7))
         },
     },
     Check {
         name: "producer-checksum",
         needs: &[],
         sent: "a batch with a wrong checksum",
-        expected: "CORRUPT_MESSAGE (2), and nothing to be stored",
+        expected: "an error, such as CORRUPT_MESSAGE (2), and nothing to be stored",
         harm: "Consumers get damaged records, or stop at that batch",
-        repair: "step 4: call `check_checksum`",
+        repair: "step 4: call `check`",
         run: |context| require_invalid(context, Flaw::Checksum),
+    },
+    Check {
+        name: "producer-damaged-batch",
+        needs: &[Need::Strict("the next batch overtakes a damaged first one")],
+        sent: "a producer's first batch with a wrong checksum, and on that connection the next one",
+        expected: "the second batch not to be stored without the first",
+        harm: "The first batch is lost, and librdkafka reports it as delivered",
+        repair: "steps 2 and 5",
+        run: |context| {
+            let mut log = Log::new(context)?;
+            let [mut first, second] = Producer::new(context, 'a')?.batches();
+            first.flaw = Some(Flaw::Checksum);
+            let mut connection = log.connect()?;
+            let produced = connection.produce(&log.partition, &first)?;
+            if !produced.is_retriable() {
+                return Err(Error::Skipped(format!("no client retries after {produced}")));
+            }
+            connection.produce(&log.partition, &second)?;
+            log.read()?.require_order(&first, &second)
+        },
     },
     Check {
         name: "producer-record-count",
         needs: &[],
         sent: "a batch of two records that takes a thousand offsets",
-        expected: "INVALID_RECORD (87), and nothing to be stored",
+        expected: "an error, such as INVALID_RECORD (87), or else a log without a gap",
         harm: "The log gets a gap, and a producer's sequence numbers no longer match its records",
-        repair: "step 4: call `check_from_client`",
+        repair: "step 4: call `check`",
         run: |context| require_invalid(context, Flaw::Offsets),
     },
     Check {
         name: "producer-control-batch",
         needs: &[],
         sent: "a control batch",
-        expected: "INVALID_RECORD (87), and nothing to be stored",
+        expected: "an error, such as INVALID_RECORD (87), or else a log without a control batch",
         harm: "Consumers take it for the marker of a transaction, and can stop at it",
-        repair: "\"The code\": reject a client's control batch",
+        repair: "step 4: call `check`",
         run: |context| require_invalid(context, Flaw::Control),
     },
     Check {
@@ -223,7 +247,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a batch for a partition that its topic does not have",
         expected: "a closed connection or a retriable error, and nothing to be stored",
         harm: "Records go where no consumer reads them, or fail instead of being retried",
-        repair: "step 6",
+        repair: "step 5: call `reject`",
         run: |context| {
             let mut log = Log::new(context)?;
             let batch = Producer::new(context, 'a')?.batch_at(0);
@@ -239,7 +263,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a batch for a missing topic, and on that connection the next one once it exists",
         expected: "the second batch not to be stored without the first",
         harm: "The first batch is lost, and librdkafka reports it as delivered",
-        repair: "step 6",
+        repair: "steps 2 and 5",
         run: |context| {
             let by_name = Topic::missing(context).partition(0);
             let [first, second] = Producer::new(context, 'a')?.batches();
@@ -265,7 +289,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a batch, and the same batch once its topic was deleted and created again",
         expected: "it to be stored in the new topic",
         harm: "Records are acknowledged as duplicates, and are lost",
-        repair: "steps 2 and 8: a new log needs a new state",
+        repair: "step 2: a new log needs a new `PartitionProducers`",
         run: |context| {
             let mut old = Log::new(context)?;
             let batches: [Batch; 1] = Producer::new(context, 'a')?.batches();
@@ -287,8 +311,23 @@ pub(super) fn store_and_retry(log: &mut Log<'_>, batches: &[Batch]) -> Result<Ve
 fn require_invalid(context: &Context, flaw: Flaw) -> Result {
     let mut log = Log::new(context)?;
     let produced = log.connect()?.produce(&log.partition, &Batch::invalid(flaw))?;
+    if produced.is_acknowledged() && flaw != Flaw::Checksum {
+        // A broker that builds new batches from the records leaves the flaw behind.
+        return log.read_whole(false)?.require_no_gap_or_control();
+    }
     require(!produced.is_acknowledged(), produced)?;
     log.read()?.require([])
+}
+
+/// The log has no other batch of the producer, although this one is not its first.
+pub(super) fn require_unknown_producer(log: &mut Log<'_>, batch: &Batch) -> Result {
+    let stored =
+        log.context().retry(|| match log.connect()?.produce(&log.partition, batch)? {
+            // Kafka up to 2.4 responds so, and clients then start a new epoch.
+            Produced::Refused(UnknownProducerId, _) => Ok(None),
+            produced => produced.offset().blamed().map(|_| Some(batch)),
+        })?;
+    log.read()?.require(stored)
 }
 
 /// Sends stored batches again. Each must be acknowledged at its offset, or without one.

@@ -2,20 +2,18 @@
 //!
 //! A broker may evict a session at any time, so each scenario begins again after a retriable error.
 
-use super::fetches::{LONG_WAIT, require_before_timeout};
+use super::fetches::{
+    LONG_WAIT, TRIES, is_out_of_range, readable_log, require_before_timeout, require_waits,
+};
 use super::{Check, Need};
 use crate::client::{Fetch, Fetched, Log, Session};
 use crate::context::Context;
 use crate::error::{Blame, Error, Result, name_of, require};
-use kafka_protocol::ResponseError::{
-    self, FetchSessionIdNotFound, InvalidFetchSessionEpoch, OffsetOutOfRange,
-};
+use kafka_protocol::ResponseError::{self, FetchSessionIdNotFound, InvalidFetchSessionEpoch};
 use kafka_protocol::messages::ApiKey;
 use std::time::Instant;
 
 const SESSIONS: &[Need] = &[Need::Api(ApiKey::Fetch, 7)];
-/// A broker may repeat a partition, or return early, a few times for reasons of its own.
-const TRIES: usize = 5;
 
 pub(super) const CHECKS: &[Check] = &[
     Check {
@@ -39,18 +37,11 @@ pub(super) const CHECKS: &[Check] = &[
         harm: "An idle consumer polls without a pause, loses its session, or times out",
         repair: "step 5",
         run: |context| {
-            let log = Log::new(context)?;
+            let log = readable_log(context)?;
             context.retry(|| continued_session(&log))?;
             let waits = || {
                 let (mut session, _) = Session::open(&log, &log.fetch_from_start())?;
-                let fetch = log.fetch_from_end();
-                let mut early = 0;
-                for _ in 0..TRIES {
-                    let start = Instant::now();
-                    session.fetch(&fetch)?;
-                    early += usize::from(start.elapsed() < fetch.max_wait / 2);
-                }
-                require(early < TRIES / 2 + 1, "responses without any wait")
+                require_waits(&log.fetch_from_end(), |it| session.fetch(it))
             };
             context.retry(waits).blamed()
         },
@@ -114,7 +105,7 @@ pub(super) const CHECKS: &[Check] = &[
         run: |context| {
             let log = Log::new(context)?;
             for is_read_committed in [false, true] {
-                let with_level = |fetch| Fetch { is_read_committed, ..fetch };
+                let with_level = |fetch: Fetch| fetch.at(is_read_committed);
                 context.retry(|| {
                     let (mut session, _) = Session::open(&log, &with_level(log.fetch_from_end()))?;
                     await_record(&mut session, &log, log.start, with_level(log.fetch_from_start()))
@@ -126,15 +117,15 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         name: "fetch-session-byte-limit",
         needs: SESSIONS,
-        sent: "fetches with limits of one byte, for two partitions with three batches each",
+        sent: "fetches with limits of 1 kB, for two partitions with two batches of 4 kB each",
         expected: "every batch to arrive",
         harm: "Records that a limit has withheld wait for the partition's next append",
         repair: "steps 3 and 4, and `with_revisit` for change tracking",
         run: |context| {
             let mut logs = Log::pair(context)?;
             for log in &mut logs {
-                log.append()?;
-                log.append()?;
+                log.append_large()?;
+                log.append_large()?;
             }
             context.retry(|| read_backlog(context, &logs))
         },
@@ -149,12 +140,9 @@ pub(super) const CHECKS: &[Check] = &[
         run: |context| {
             let log = Log::new(context)?;
             let beyond = Fetch::of([(&log.partition, log.end.saturating_add(1000))]);
-            let is_out_of_range = |fetched: Fetched| match fetched.part(&log.partition) {
-                Some(part) if part.error_code == OffsetOutOfRange.code() => Ok(true),
-                _ => fetched.successful().map(|_| false),
-            };
+            let is_out_of_range = |fetched| is_out_of_range(fetched, &log.partition);
             if !context.retry(|| is_out_of_range(log.connect()?.fetch(&beyond)?))? {
-                return Err(Error::Skipped("no fetch gets OFFSET_OUT_OF_RANGE".into()));
+                return Err(Error::Skipped("it needs fetch-out-of-range to pass".into()));
             }
             context.retry(|| {
                 let (mut session, _) = Session::open(&log, &log.fetch_from_end())?;
@@ -166,7 +154,7 @@ pub(super) const CHECKS: &[Check] = &[
         name: "fetch-session-wrong-epoch",
         needs: SESSIONS,
         sent: "an incremental fetch with a wrong epoch",
-        expected: "INVALID_FETCH_SESSION_EPOCH (71)",
+        expected: "INVALID_FETCH_SESSION_EPOCH (71), or FETCH_SESSION_ID_NOT_FOUND (70)",
         harm: "After a lost request, a consumer and its broker disagree on what it fetches",
         repair: "step 6",
         run: |context| {
@@ -182,7 +170,7 @@ pub(super) const CHECKS: &[Check] = &[
         name: "fetch-session-closed",
         needs: SESSIONS,
         sent: "an incremental fetch of a session that was closed",
-        expected: "FETCH_SESSION_ID_NOT_FOUND (70)",
+        expected: "FETCH_SESSION_ID_NOT_FOUND (70), or INVALID_FETCH_SESSION_EPOCH (71)",
         harm: "After an eviction or a restart, a consumer stalls",
         repair: "step 6",
         run: |context| {
@@ -207,7 +195,12 @@ pub(super) const CHECKS: &[Check] = &[
                 let (mut session, _) = Session::open(&log, &log.fetch_from_start())?;
                 session.epoch += 5;
                 let start = Instant::now();
-                session.try_fetch(&Fetch { max_wait: LONG_WAIT, ..log.fetch_from_start() })?;
+                let fetch = Fetch { max_wait: LONG_WAIT, ..log.fetch_from_start() };
+                if session.try_fetch(&fetch)?.error_code == 0 {
+                    return Err(Error::Skipped(
+                        "it needs fetch-session-wrong-epoch to pass".into(),
+                    ));
+                }
                 require_before_timeout(start)
             })
         },
@@ -277,7 +270,7 @@ pub(super) const CHECKS: &[Check] = &[
         name: "fetch-session-recreated",
         needs: &[Need::Api(ApiKey::Fetch, 13), Need::Api(ApiKey::DeleteTopics, 0)],
         sent: "incremental fetches of a topic that was deleted, and created again with records",
-        expected: "UNKNOWN_TOPIC_ID (100) or INCONSISTENT_TOPIC_ID (103)",
+        expected: "a retriable error, such as UNKNOWN_TOPIC_ID (100) or INCONSISTENT_TOPIC_ID (103)",
         harm: "A consumer reads the new topic from its old offset on, or stalls",
         repair: "step 3",
         run: |context| {
@@ -321,7 +314,7 @@ fn read_backlog(context: &Context, logs: &[Log<'_>; 2]) -> Result {
     let [first, second] = logs;
     let both = Fetch::of([(&first.partition, first.start), (&second.partition, second.start)]);
     let mut positions = both.listed.clone();
-    let mut fetch = both.with_limits_of_one_byte();
+    let mut fetch = both.with_small_limits();
     let (mut session, mut fetched) = Session::open(first, &fetch)?;
     if positions.iter().all(|(partition, _)| fetched.records(partition).is_empty()) {
         return Err(Error::Retriable("first responses without records".into()));

@@ -64,8 +64,14 @@ impl Fetch {
         Self { listed: listed.map(|(it, offset)| (it.clone(), offset)).into(), ..Self::default() }
     }
 
-    pub(crate) fn with_limits_of_one_byte(self) -> Self {
-        Self { max_bytes: 1, partition_max_bytes: 1, ..self }
+    /// This fetch at an isolation level.
+    pub(crate) fn at(&self, is_read_committed: bool) -> Self {
+        Self { is_read_committed, ..self.clone() }
+    }
+
+    /// The limits are below the size of [`Log::append_large`].
+    pub(crate) fn with_small_limits(self) -> Self {
+        Self { max_bytes: 1 << 10, partition_max_bytes: 1 << 10, ..self }
     }
 
     fn request(&self, session_id: i32, session_epoch: i32) -> FetchRequest {

@@ -3,12 +3,13 @@
 use super::fetch::Record;
 use super::produce::PLAIN_VALUE;
 use super::{Batch, Client, Connection, Fetch, Partition, TIMEOUT_MS, Target, Topic, topic_name};
-use crate::context::Context;
-use crate::error::{Error, Result, entry, require, success};
+use crate::context::{Context, random};
+use crate::error::{Blame, Error, Result, entry, require, success};
 use kafka_protocol::messages::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
+use std::collections::HashSet;
 
 /// The start of the values that a `Log` writes for itself, and leaves out of its records.
 const OWN_VALUE: &str = "mark";
@@ -34,6 +35,17 @@ impl<'a> Log<'a> {
     pub(crate) fn pair(context: &'a Context) -> Result<[Self; 2]> {
         let [first, second] = Partition::pair(context)?;
         Ok([Self::of(context, first)?, Self::of(context, second)?])
+    }
+
+    /// Three logs with one leader. Each has another end.
+    pub(crate) fn several(context: &'a Context) -> Result<[Self; 3]> {
+        let [first, second, third] = Partition::with_one_leader(context)?;
+        let mut logs =
+            [Self::of(context, first)?, Self::of(context, second)?, Self::of(context, third)?];
+        for (count, log) in logs.iter_mut().enumerate() {
+            (0..count).try_for_each(|_| log.append().map(drop))?;
+        }
+        Ok(logs)
     }
 
     pub(crate) fn of(context: &'a Context, partition: Partition) -> Result<Self> {
@@ -99,7 +111,22 @@ impl<'a> Log<'a> {
 
     /// Stores a record that `read` leaves out. Returns its offset.
     pub(crate) fn append(&mut self) -> Result<i64> {
-        self.store(&Batch::new(vec![OWN_VALUE.to_owned()], None))
+        self.append_value(OWN_VALUE.to_owned())
+    }
+
+    /// Stores such a record of 4 kB, which hardly shrinks if the broker compresses it.
+    pub(crate) fn append_large(&mut self) -> Result<i64> {
+        let padding = (0..500).flat_map(|_| random().to_le_bytes()).map(|it| char::from(it >> 1));
+        self.append_value(OWN_VALUE.chars().chain(padding).collect())
+    }
+
+    fn append_value(&mut self, value: String) -> Result<i64> {
+        let mut batch = Batch::new(vec![value], None);
+        batch.edit = |record| record.key = Some(OWN_VALUE.into());
+        let (end, offset) = (self.end, self.store(&batch)?);
+        // Checks fetch from this offset, and would blame a step for what they then get.
+        let came = format!("the offset {offset} for a new batch, in a log that ends at {end}");
+        require(offset >= end, came).map_err(Error::in_set_up).map(|()| offset)
     }
 
     /// Reads all that checks have written. A record of its own shows where that ends.
@@ -109,6 +136,10 @@ impl<'a> Log<'a> {
 
     /// With `read_committed`, this waits until no transaction is open.
     pub(crate) fn read_at_level(&mut self, is_read_committed: bool) -> Result<Stored> {
+        Ok(self.read_whole(is_read_committed)?.written())
+    }
+
+    pub(crate) fn read_whole(&mut self, is_read_committed: bool) -> Result<Whole> {
         let last = format!("{OWN_VALUE}-{}", self.context().new_name());
         self.store(&Batch::new(vec![last.clone()], None))?;
         self.read_until(self.start, is_read_committed, &last)
@@ -120,8 +151,8 @@ impl<'a> Log<'a> {
         mut offset: i64,
         is_read_committed: bool,
         last: &str,
-    ) -> Result<Stored> {
-        let mut records: Vec<Record> = Vec::new();
+    ) -> Result<Whole> {
+        let (mut records, mut has_control) = (Vec::<Record>::new(), false);
         let mut responses = 0;
         self.context().until("no end of the partition's records", || {
             loop {
@@ -137,6 +168,7 @@ impl<'a> Log<'a> {
                 if is_read_committed && keys.any(|it| it.len() != 4) {
                     return Err(Error::Unexpected("a marker whose key is not four bytes".into()));
                 }
+                has_control |= !part.control_records.is_empty();
                 // A response begins with a whole batch, which may have earlier records.
                 let new = part.records.iter().filter(|it| it.offset >= offset);
                 records
@@ -156,10 +188,7 @@ impl<'a> Log<'a> {
                 offset = next;
             }
         })?;
-        records.retain(|it| !it.value.starts_with(OWN_VALUE));
-        // Any broker may store the retry of a batch without a producer id twice.
-        records.dedup_by(|next, it| next.value == it.value && it.value.starts_with(PLAIN_VALUE));
-        Ok(Stored(records))
+        Ok(Whole { records, has_control })
     }
 
     /// The offset that `ListOffsets` gives for this time, or for one of the log's ends.
@@ -186,6 +215,56 @@ impl<'a> Log<'a> {
             let partition = entry("DeleteRecords", topics.flat_map(|it| it.partitions))?;
             success("DeleteRecords", partition.error_code)
         })
+    }
+}
+
+/// All records of a log, also its own, and each copy of a retry.
+pub(crate) struct Whole {
+    records: Vec<Record>,
+    has_control: bool,
+}
+
+impl Whole {
+    pub(crate) fn written(mut self) -> Stored {
+        self.records.retain(|it| !it.value.starts_with(OWN_VALUE));
+        // Any broker may store the retry of a batch without a producer id twice.
+        let mut seen = HashSet::new();
+        self.records
+            .retain(|it| !it.value.starts_with(PLAIN_VALUE) || seen.insert(it.value.clone()));
+        Stored(self.records)
+    }
+
+    /// The records, if their offsets rise, and each lies in its own batch only.
+    pub(crate) fn in_order(&self) -> Result<&[Record]> {
+        for (it, next) in self.records.iter().zip(self.records.iter().skip(1)) {
+            let Record { offset, batch_last: last, .. } = *it;
+            if offset >= next.offset
+                || offset > last
+                || (last != next.batch_last && last >= next.offset)
+            {
+                let came = format!("a record at offset {offset} in a batch up to {last}");
+                return Err(Error::Unexpected(format!("{came}, and the next at {}", next.offset)));
+            }
+        }
+        Ok(&self.records)
+    }
+
+    /// Fails the check unless the records of each batch begin at its offset, if it has got one.
+    pub(crate) fn require_at(&self, batches: &[Batch], offsets: &[i64]) -> Result {
+        let records = self.in_order().blamed()?;
+        for (batch, &base) in batches.iter().zip(offsets).filter(|(_, it)| **it != -1) {
+            for (value, offset) in batch.values.iter().zip(base..=i64::MAX) {
+                let is_there = records.iter().any(|it| it.offset == offset && it.value == *value);
+                require(is_there, format!("the offset {offset} for {value}, which is not there"))?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn require_no_gap_or_control(&self) -> Result {
+        require(!self.has_control, "a log with a control batch")?;
+        let runs = self.records.chunk_by(|it, next| next.offset <= it.offset.saturating_add(1));
+        require(runs.count() <= 1, "a log with a gap")
     }
 }
 

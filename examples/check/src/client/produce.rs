@@ -18,6 +18,7 @@ use kafka_protocol::records::{
 };
 use std::fmt::{self, Display};
 use std::io::Write;
+use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 /// The start of the values of [`Batch::plain`].
@@ -118,15 +119,16 @@ impl Batch {
 
     /// A batch of one record, without a producer id.
     pub(crate) fn plain(number: u8) -> Self {
-        Self::new(vec![format!("{PLAIN_VALUE}{number}")], None)
+        Self::plain_of(number..number + 1)
+    }
+
+    /// A batch without a producer id, with a record for each number.
+    pub(crate) fn plain_of(numbers: Range<u8>) -> Self {
+        Self::new(numbers.map(|it| format!("{PLAIN_VALUE}{it}")).collect(), None)
     }
 
     pub(crate) fn invalid(flaw: Flaw) -> Self {
         Self { flaw: Some(flaw), ..Self::new(vec!["invalid0".into(), "invalid1".into()], None) }
-    }
-
-    pub(crate) fn is_idempotent(&self) -> bool {
-        self.origin.is_some()
     }
 
     /// The request that carries it, as a failure names it.

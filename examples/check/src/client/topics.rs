@@ -15,10 +15,11 @@ use kafka_protocol::messages::{
     BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest,
     MetadataResponse, TopicName,
 };
+use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use uuid::Uuid;
 
-/// The number of topics that a check creates at most, in search of two partitions with one leader.
+/// The number of topics that a check creates at most, in search of partitions with one leader.
 const MAX_TOPICS: usize = 16;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -52,7 +53,11 @@ impl Topic {
 
     /// Creates it with one partition, or with as many as `Metadata` gives a new topic.
     pub(crate) fn create(&self, context: &Context) -> Result<Self> {
-        Ok(create(context, &self.name, 1)?.0)
+        self.create_with(context, 1)
+    }
+
+    pub(crate) fn create_with(&self, context: &Context, partitions: i32) -> Result<Self> {
+        Ok(create(context, &self.name, partitions)?.0)
     }
 
     /// The topic as it is now, such as after a restart.
@@ -75,6 +80,12 @@ impl Topic {
 
     /// Deletes the topic, and creates another one with its name.
     pub(crate) fn recreate(&self, context: &Context) -> Result<Self> {
+        self.delete_and_wait(context)?;
+        self.create(context)
+    }
+
+    /// Deletes the topic, and waits until `Metadata` shows that.
+    pub(crate) fn delete_and_wait(&self, context: &Context) -> Result {
         let mut client = Client::new(context, Target::Bootstrap);
         // An older version creates the topic again, and has no id that would show the deletion.
         client.retry(|it| it.version::<MetadataRequest>(FIRST_WITHOUT_CREATION..=i16::MAX))?;
@@ -84,8 +95,7 @@ impl Topic {
             // Some brokers create the topic again in any version.
             Ok(listed(&response, &self.name).is_err_and(|it| matches!(it, Error::Retriable(_)))
                 || response.topics.iter().all(|it| it.topic_id != self.id))
-        })?;
-        self.create(context)
+        })
     }
 
     /// The first partition that it does not have. A broker may create all up to one that is named.
@@ -131,20 +141,25 @@ impl Topic {
 }
 
 impl Partition {
-    /// Creates two partitions that have the same leader, as a fetch session needs.
     pub(crate) fn pair(context: &Context) -> Result<[Self; 2]> {
+        Self::with_one_leader(context)
+    }
+
+    /// Creates partitions that one request can name. At most two are of one topic, as a rule.
+    pub(super) fn with_one_leader<const N: usize>(context: &Context) -> Result<[Self; N]> {
         let count = i32::try_from(brokers(context)?.len() + 1).unwrap_or(i32::MAX);
-        let mut found: Vec<(Self, BrokerId)> = Vec::new();
+        let mut found: HashMap<BrokerId, Vec<Self>> = HashMap::new();
         for _ in 0..MAX_TOPICS {
             let (topic, leaders) = create(context, &Topic::missing(context).name, count)?;
             for (index, leader) in leaders {
-                if let Some((first, _)) = found.iter().find(|(_, it)| *it == leader) {
-                    return Ok([first.clone(), topic.partition(index)]);
+                let led = found.entry(leader).or_default();
+                led.push(topic.partition(index));
+                if let Ok(all) = led.clone().try_into() {
+                    return Ok(all);
                 }
-                found.push((topic.partition(index), leader));
             }
         }
-        Err(Error::Skipped(format!("no two partitions of {MAX_TOPICS} topics share a leader")))
+        Err(Error::Skipped(format!("no {N} partitions of {MAX_TOPICS} topics share a leader")))
     }
 
     pub(super) fn leader(&self, connection: &mut Connection<'_>) -> Result<String> {
@@ -154,6 +169,15 @@ impl Partition {
         leader.and_then(|(_, node)| address_of(&response, node)).ok_or_else(|| {
             Error::Retriable(format!("a response to Metadata without partition {}", self.index))
         })
+    }
+}
+
+impl Connection<'_> {
+    /// What `Metadata` says of the topic, and whether it names a broker as the controller.
+    pub(crate) fn describe(&mut self, topic: &Topic) -> Result<(MetadataResponseTopic, bool)> {
+        let response = metadata(self, Some(&topic.name), false)?;
+        let has_controller = address_of(&response, response.controller_id).is_some();
+        Ok((listed(&response, &topic.name)?.clone(), has_controller))
     }
 }
 
@@ -203,10 +227,9 @@ fn listed<'a>(response: &'a MetadataResponse, name: &str) -> Result<&'a Metadata
 }
 
 fn leaders(response: &MetadataResponse, topic: &MetadataResponseTopic) -> Result<Leaders> {
-    let leaders = topic.partitions.iter().map(|partition| {
-        let leader = response.brokers.iter().find(|it| it.node_id == partition.leader_id)?;
-        Some((partition.partition_index, leader.node_id))
-    });
+    let brokers: HashSet<BrokerId> = response.brokers.iter().map(|it| it.node_id).collect();
+    let leaders =
+        topic.partitions.iter().map(|it| Some((it.partition_index, *brokers.get(&it.leader_id)?)));
     let leaders = leaders.collect::<Option<Leaders>>().filter(|it| !it.is_empty());
     leaders.ok_or_else(|| Error::Retriable("a response to Metadata without a leader".into()))
 }

@@ -70,11 +70,15 @@ fn execute(Proxy { broker, commands, has_hooks, .. }: &Proxy, command: &str) {
 fn the_test_broker_passes_all_checks_that_apply_to_it() {
     let run = run_with_commands(&Proxy::start([]), &["--strict"]);
     // It has no configs for groups. `tests/clients` runs that check on the example broker.
-    assert_eq!(run.names("skip"), ["group-config"], "{run:#?}");
+    let mut skipped = vec!["group-config"];
+    // It has codecs only if another package of the build asks for them.
+    skipped.extend(run.output.contains("without compression codecs").then_some("producer-gzip"));
+    assert_eq!(run.names("skip"), skipped, "{run:#?}");
     let mut others = listed_names();
-    others.retain(|name| name != "group-config");
+    others.retain(|name| !skipped.contains(&&**name));
     assert_eq!(run.names("ok"), others, "{run:#?}");
-    assert!(run.output.ends_with(&format!("\n{} passed, 0 failed, 1 skipped\n", others.len())));
+    let counts = format!("\n{} passed, 0 failed, {} skipped\n", others.len(), skipped.len());
+    assert!(run.output.ends_with(&counts));
     assert_eq!(run.status, Some(0));
     assert!(!run.errors.contains("note"), "{run:#?}");
 }

@@ -2,7 +2,7 @@
 
 use kafka_coordination::wire::bytes::{Buf, Bytes, BytesMut};
 use kafka_coordination::wire::kafka_protocol::messages::{
-    ApiVersionsRequest, RequestHeader, ResponseHeader,
+    ApiVersionsRequest, ProduceRequest, RequestHeader, ResponseHeader,
 };
 use kafka_coordination::wire::kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Request,
@@ -17,6 +17,9 @@ use std::thread::{self, JoinHandle};
 
 /// Turns the frame of a request into that of its response. `None` closes the connection.
 type Handler = dyn Fn(&mut Call<'_>, Bytes) -> Option<Bytes> + Send + Sync;
+
+/// Stands for the key of a `Produce` with `acks=0`, which other hooks do not see.
+const NO_ACKS: i16 = -1;
 
 pub(crate) struct Hook {
     /// The API whose requests it handles, or `None` for all.
@@ -48,6 +51,22 @@ impl Hook {
             Some(frame.freeze())
         });
         Self { newest: R::VERSIONS.max, ..hook }
+    }
+
+    /// Makes it a hook for `Produce` with `acks=0`. Its `None` then stands for no response.
+    pub(crate) fn without_acks(self) -> Self {
+        Self { key: Some(NO_ACKS), ..self }
+    }
+
+    /// One mistake that shows in two APIs.
+    pub(crate) fn and(self, other: Self) -> Self {
+        Self::on_frames(None, move |call, frame| {
+            let key = Some((&frame[..2]).get_i16());
+            match [&self, &other].into_iter().find(|hook| hook.key == key) {
+                Some(hook) => (hook.handler)(call, frame),
+                None => call.forward_frame(&frame),
+            }
+        })
     }
 
     pub(crate) fn before<R: Request>(
@@ -177,12 +196,27 @@ fn serve(client: TcpStream, behind: SocketAddr, hooks: &[Hook], commands: &Comma
         let request = read_frame(&mut call.client)?;
         let key = (&request[..2]).get_i16();
         call.version = (&request[2..]).get_i16();
+        if key == ProduceRequest::KEY && has_no_acks(call.version, request.clone()) {
+            match hooks.iter().find(|hook| hook.key == Some(NO_ACKS)) {
+                Some(hook) => {
+                    let response = (hook.handler)(&mut call, request);
+                    response.map_or(Some(()), |it| write_frame(&mut call.client, &it))?;
+                }
+                None => write_frame(&mut call.broker, &request)?,
+            }
+            continue;
+        }
         let response = match hooks.iter().find(|hook| hook.key.is_none_or(|it| it == key)) {
             Some(hook) => (hook.handler)(&mut call, request),
             None => call.forward_frame(&request),
         };
         write_frame(&mut call.client, &response?)?;
     }
+}
+
+fn has_no_acks(version: i16, mut frame: Bytes) -> bool {
+    RequestHeader::decode(&mut frame, ProduceRequest::header_version(version)).unwrap();
+    ProduceRequest::decode(&mut frame, version).unwrap().acks == 0
 }
 
 fn read_frame(stream: &mut TcpStream) -> Option<Bytes> {

@@ -66,7 +66,11 @@ fn a_required_check_fails_in_place_of_a_skip_unless_it_only_lacks_strict() {
     let checks = "--only=fetch-session-idle --only=producer-late-topic --only=producer-restart-five \
                   --only=group-restart-topic-id";
     let run = run([no_sessions()], &format!("{checks} --require=fetch --require=producer"));
-    assert_eq!(run.names("FAIL"), ["fetch-session-idle", "producer-restart-five-batches"], "{run:#?}");
+    assert_eq!(
+        run.names("FAIL"),
+        ["fetch-session-idle", "producer-restart-five-batches"],
+        "{run:#?}"
+    );
     assert_eq!(run.names("skip"), ["group-restart-topic-id", "producer-late-topic"]);
     assert!(run.output.contains("It is required, but was skipped: the broker opens no session"));
     assert!(run.output.contains("It is required, but was skipped: it needs --restart"), "{run:#?}");

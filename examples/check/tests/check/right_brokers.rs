@@ -2,12 +2,19 @@
 
 use crate::proxy::{Hook, Proxy};
 use crate::{Run, side_by_side};
+use flate2::read::GzDecoder;
 use kafka_coordination::ErrorCode;
+use kafka_coordination::wire::bytes::{Bytes, BytesMut};
+use kafka_coordination::wire::kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_coordination::wire::kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, CreateTopicsRequest, DeleteGroupsRequest, DeleteTopicsRequest,
-    FetchRequest, MetadataRequest, ProduceRequest,
+    FetchRequest, MetadataRequest, ProduceRequest, TopicName,
+};
+use kafka_coordination::wire::kafka_protocol::records::{
+    Compression, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions,
 };
 use std::collections::{BTreeSet, HashSet};
+use std::io::Read;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -82,6 +89,74 @@ fn cuts_batches() -> Hook {
             *records = [records, &records[..30]].concat().into();
         }
     })
+}
+
+/// Takes only the records of a batch, and numbers them itself.
+pub(crate) fn builds_new_batches() -> Hook {
+    let inflate = |stored: &mut Bytes, compression| {
+        let mut plain = Vec::new();
+        match compression {
+            Compression::None => plain.extend_from_slice(stored),
+            _ => _ = GzDecoder::new(&**stored).read_to_end(&mut plain)?,
+        }
+        Ok(Bytes::from(plain))
+    };
+    Hook::before(move |_, request: &mut ProduceRequest| {
+        let bytes = request.topic_data[0].partition_data[0].records.as_mut().unwrap();
+        let decoded =
+            RecordBatchDecoder::decode_with_custom_compression(&mut bytes.clone(), Some(inflate));
+        let Ok(mut batch) = decoded else { return };
+        let first = batch.records[0].sequence;
+        for (record, position) in batch.records.iter_mut().zip(0..) {
+            record.control = false;
+            record.offset = position.into();
+            record.sequence = first + position;
+        }
+        let mut built = BytesMut::new();
+        let options = RecordEncodeOptions { version: 2, compression: Compression::None };
+        RecordBatchEncoder::encode(&mut built, &batch.records, &options).unwrap();
+        *bytes = built.freeze();
+    })
+}
+
+/// Gives no records for a limit below the size of a batch's header.
+fn refuses_tiny_limits() -> Hook {
+    Hook::after(|_, request: &FetchRequest, response| {
+        if request.max_bytes < 61 {
+            response.responses.clear();
+        }
+    })
+}
+
+/// Describes half a megabyte of other topics beside those that a request names.
+fn describes_all_topics() -> Hook {
+    Hook::after(|_, _: &MetadataRequest, response| {
+        let name = |number| Some(TopicName(format!("{number:0>240}").into()));
+        let others = (0..2000).map(|it| MetadataResponseTopic::default().with_name(name(it)));
+        response.topics.extend(others);
+    })
+}
+
+#[test]
+fn a_check_demands_nothing_that_clients_do_without() {
+    let next_partition = Hook::before(|_, it: &mut FetchRequest| {
+        assert!(it.topics[0].partitions[0].partition <= 1, "a broker may create all up to it");
+    });
+    let brokers: [(Hook, &[&str]); 4] = [
+        (
+            builds_new_batches(),
+            &["producer-control-batch", "producer-gzip", "producer-record-count"],
+        ),
+        (refuses_tiny_limits(), &["fetch-large-batch", "fetch-session-byte-limit"]),
+        (describes_all_topics(), &["producer-gap"]),
+        (next_partition, &["fetch-missing-partition"]),
+    ];
+    side_by_side(brokers, |(hook, checks)| {
+        let proxy = Proxy::start([hook]);
+        let only = checks.iter().flat_map(|check| ["--only", check]);
+        let run = Run::of(&only.chain([&*proxy.address]).collect::<Vec<_>>());
+        assert_eq!(run.names("ok"), checks, "{run:#?}");
+    });
 }
 
 #[test]

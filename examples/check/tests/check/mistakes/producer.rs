@@ -1,27 +1,98 @@
-//! Mistakes with the guide to `producer`. Each request of the program has one batch.
+//! Mistakes with the guide to `producer`. Nearly each request of the program has one batch.
 
 use super::Case;
-use crate::proxy::{Call, Hook};
+use super::fetch::edits_fetched;
+use crate::Run;
+use crate::commands::run_with_commands;
+use crate::proxy::{Call, Hook, Proxy};
+use crate::right_brokers::builds_new_batches;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::bytes::{Bytes, BytesMut};
 use kafka_coordination::wire::kafka_protocol::messages::produce_response::{
     PartitionProduceResponse, TopicProduceResponse,
 };
 use kafka_coordination::wire::kafka_protocol::messages::{
-    InitProducerIdRequest, ProduceRequest, ProduceResponse,
+    DeleteTopicsRequest, FetchRequest, InitProducerIdRequest, ProduceRequest, ProduceResponse,
 };
 use kafka_coordination::wire::kafka_protocol::records::{
     Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions,
 };
 use std::collections::{HashMap, HashSet};
 use std::net::TcpStream;
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
 const SLOW_WRITE: Duration = Duration::from_millis(300);
 
 pub(super) fn cases() -> Vec<Case> {
+    [idempotence(), ordinary_requests()].into_iter().flatten().collect()
+}
+
+fn ordinary_requests() -> Vec<Case> {
+    let gap = edits_fetched(|it| it.offset += if it.offset > 1 { 998 } else { 0 });
+    let control = edits_fetched(|it| it.control = it.key.as_ref().unwrap().starts_with(b"invalid"));
+    let starts_again = Hook::after(|call, request: &ProduceRequest, response| {
+        if call.restarts() > 0 && identity(&mut request.clone()).is_none() {
+            response.responses[0].partition_responses[0].base_offset = 1;
+        }
+    });
+    let counts_batches = edits_fetched(|it| it.offset -= if it.offset > 4 { 2 } else { 0 });
+    let no_nulls = edits_fetched(|it| it.value = Some(it.value.take().unwrap_or_default()));
+    let append_time = Hook::after(|_, _: &ProduceRequest, response| {
+        response.responses[0].partition_responses[0].log_append_time_ms = 0;
+    });
+    let drops_compressed = Hook::on(|call, mut request| {
+        let is_compressed = batch(&mut request)[22] & 7 != 0;
+        if is_compressed {
+            Some(response(&request, ErrorCode::None))
+        } else {
+            call.forward(&request)
+        }
+    });
+    let first_partition = Hook::on(|call, mut request: ProduceRequest| {
+        let dropped = request.topic_data[0].partition_data.split_off(1);
+        let mut response = call.forward(&request)?;
+        let entries = &mut response.responses[0].partition_responses;
+        let first = entries[0].clone();
+        entries.extend(dropped.iter().map(|it| first.clone().with_index(it.index)));
+        Some(response)
+    });
+    let responds = Hook::before(|_, it: &mut ProduceRequest| it.acks = 1).without_acks();
+    let is_lost = AtomicBool::new(false);
+    let loses_half = Hook::on(move |call, request: ProduceRequest| {
+        if !is_lost.fetch_not(Ordering::SeqCst) {
+            call.forward(&request.with_acks(1));
+        }
+        None
+    });
+    let from_zero = refuses(ErrorCode::OutOfOrderSequenceNumber, |it| it.sequence == 7);
+    let no_new_epoch = refuses(ErrorCode::InvalidProducerEpoch, |it| it.producer_epoch == 1);
+    let takes_for_duplicate = refuses(ErrorCode::DuplicateSequenceNumber, |it| it.sequence == 4);
+    vec![
+        ("producer-record-count", builds_new_batches().and(gap), "a log with a gap"),
+        ("producer-control-batch", builds_new_batches().and(control), "a log with a control batch"),
+        ("producer-damaged-batch", forgets_damage(), "without the first before it"),
+        ("producer-offsets", acknowledges_at_zero(), "the offset 0 for plain0, which is not there"),
+        ("producer-offsets", counts_batches, "at offset 4 in a batch up to 4, and the next at 3"),
+        ("producer-restart-offsets", starts_again, "the offset 1 for plain4"),
+        ("producer-contents", no_nulls, "Some(b\"\") {"),
+        ("producer-contents", edits_fetched(|it| it.headers.clear()), "{} in place of"),
+        ("producer-contents", edits_fetched(|it| it.timestamp = 5), "the time 5 in place of"),
+        ("producer-contents", append_time, "the log append time 0"),
+        ("producer-gzip", drops_compressed, "a log with [] in place of [plain0"),
+        ("producer-one-request", first_partition, "a log with [] in place of [plain1]"),
+        ("producer-no-acks", responds, "a response to the first"),
+        ("producer-no-acks", loses_half.without_acks(), "a log with [plain0 plain2 "),
+        ("producer-other-topic", deletes_all(), "a log with []"),
+        ("producer-first-sequence", from_zero, "OUT_OF_ORDER_SEQUENCE_NUMBER (45)"),
+        ("producer-old-epoch", no_new_epoch, "the epoch 1 and the sequence number 0 (\"why\")"),
+        ("producer-gap", takes_for_duplicate, "DUPLICATE_SEQUENCE_NUMBER (46)"),
+    ]
+}
+
+fn idempotence() -> Vec<Case> {
     let after_restart = |call: &Call<'_>, _: &Record| call.restarts() > 0;
     let all_but_last = |call: &Call<'_>, it: &Record| call.restarts() > 0 && it.sequence < 8;
     let old_records = |call: &Call<'_>, it: &Record| {
@@ -56,8 +127,6 @@ pub(super) fn cases() -> Vec<Case> {
         ("producer-old-epoch", writes_rejected_batches(), "success at offset 5"),
         ("producer-mixed", one_entry, "a log with [a0 a1 plain0 a2 a3 plain1] in place of"),
         ("producer-checksum", takes_any_checksum(), "success at offset 1"),
-        ("producer-record-count", takes_any_header(), "success at offset 1"),
-        ("producer-control-batch", takes_any_header(), "success at offset 1"),
         ("producer-recreated-topic", one_state(), "a log with [] in place of [a0 a1]"),
         (
             "producer-write-lost",
@@ -181,14 +250,48 @@ fn writes_rejected_batches() -> Hook {
     })
 }
 
-fn takes_any_header() -> Hook {
-    Hook::before(|_, request| {
-        edit(request, |record| {
-            record.control = false;
-            record.offset = record.offset.min(1);
-            record.sequence = record.sequence.min(0);
-        });
+/// The batches whose first record meets the condition get this error, with a message.
+fn refuses(error: ErrorCode, condition: fn(&Record) -> bool) -> Hook {
+    Hook::on(move |call, mut request| {
+        if !condition(&records(&mut request)[0]) {
+            return call.forward(&request);
+        }
+        let mut response = response(&request, error);
+        response.responses[0].partition_responses[0].error_message = Some("why".into());
+        Some(response)
     })
+}
+
+fn acknowledges_at_zero() -> Hook {
+    Hook::after(|_, _: &ProduceRequest, response| {
+        let entries = response.responses.iter_mut().flat_map(|it| &mut it.partition_responses);
+        entries.for_each(|it| it.base_offset = 0);
+    })
+}
+
+/// The refusal of a damaged batch leaves no trace.
+fn forgets_damage() -> Hook {
+    Hook::on(|call, mut request| {
+        match RecordBatchDecoder::decode(&mut batch(&mut request).clone()) {
+            Ok(_) => call.forward(&request),
+            Err(_) => Some(response(&request, ErrorCode::CorruptMessage)),
+        }
+    })
+}
+
+/// A deletion empties the logs of all topics.
+fn deletes_all() -> Hook {
+    let has_deleted = Arc::new(AtomicBool::new(false));
+    let deletes = Arc::clone(&has_deleted);
+    Hook::before(move |_, _: &mut DeleteTopicsRequest| deletes.store(true, Ordering::SeqCst)).and(
+        Hook::before(move |_, request: &mut FetchRequest| {
+            // Only what is written later is there.
+            let offset = &mut request.topics[0].partitions[0].fetch_offset;
+            if has_deleted.load(Ordering::SeqCst) {
+                *offset = 2.max(*offset);
+            }
+        }),
+    )
 }
 
 fn takes_any_checksum() -> Hook {
@@ -248,4 +351,41 @@ fn takes_emptied_log_for_new() -> Hook {
         }
         _ => call.forward(&request),
     })
+}
+
+#[test]
+fn wrong_offsets_in_responses_blame_one_step() {
+    let proxy = Proxy::start([acknowledges_at_zero()]);
+    let checks =
+        ["--only=producer-of", "--only=producer-mixed", "--only=fetch-b", "--only=fetch-h"];
+    let run = Run::of(&[&[&*proxy.address][..], &checks].concat());
+    let blames: Vec<&str> = run.output.lines().filter(|it| it.contains("docs/")).collect();
+    assert!(matches!(blames[..], [it] if it.starts_with("FAIL  producer-offsets")), "{run:#?}");
+}
+
+#[test]
+fn a_window_of_one_batch_is_enough_to_retry_the_last() {
+    let stored = Mutex::new(HashSet::new());
+    let proxy = Proxy::start([Hook::on(move |call, mut request| match identity(&mut request) {
+        Some(it @ (_, 0)) if !stored.lock().unwrap().insert(it) => {
+            Some(response(&request, ErrorCode::OutOfOrderSequenceNumber))
+        }
+        _ => call.forward(&request),
+    })]);
+    let run = run_with_commands(&proxy, &["--only=producer-restart-last-batch"]);
+    assert_eq!(run.status, Some(0), "{run:#?}");
+}
+
+#[test]
+fn one_acknowledged_batch_shows_that_writes_do_not_fail() {
+    for check in ["producer-write-ids", "producer-write-order"] {
+        // Of the two batches of the second check, one fails.
+        let fails = AtomicBool::new(check == "producer-write-order");
+        let proxy = Proxy::start([Hook::on(move |call, request: ProduceRequest| {
+            let fails = call.writes_fail() && fails.swap(false, Ordering::SeqCst);
+            if fails { None } else { call.forward(&request) }
+        })]);
+        let run = run_with_commands(&proxy, &["--only=producer-gap", "--only", check]);
+        assert!(run.status == Some(2) && run.names("ok") == ["producer-gap"], "{run:#?}");
+    }
 }
