@@ -1,18 +1,70 @@
 //! The assignments and configs of groups with the consumer protocol (KIP-848).
 
+use super::members::repeat;
 use super::{Check, Need};
-use crate::client::{ConsumerMember, Group, Subscription, Topic};
+use crate::client::{ConsumerMember, Group, Partition, Subscription, Topic};
 use crate::context::{Command, Context};
 use crate::error::{Blame, Result, require};
 use kafka_protocol::messages::ApiKey::{
     ConsumerGroupHeartbeat, CreatePartitions, IncrementalAlterConfigs,
 };
+use std::time::Duration;
 
 const HEARTBEATS: Need = Need::Api(ConsumerGroupHeartbeat, 0);
 const PATTERNS: Need = Need::Api(ConsumerGroupHeartbeat, 1);
 const INTERVAL_CONFIG: &str = "consumer.heartbeat.interval.ms";
+/// The time in which a wrong assignment would come. Kafka computes one at most every second.
+const SETTLING: Duration = Duration::from_secs(2);
 
 pub(super) const CHECKS: &[Check] = &[
+    Check {
+        name: "group-topic-ids",
+        needs: &[HEARTBEATS],
+        sent: "a join with ConsumerGroupHeartbeat, which the broker has accepted, and Metadata",
+        expected: "the topic's id, by which an assignment names it",
+        harm: "A consumer with group.protocol=consumer reads nothing, and reports no error",
+        repair: "step 5",
+        run: |context| {
+            let (group, topic) = (Group::new(context), Topic::new(context)?);
+            ConsumerMember::join(&group, &Subscription::Topic(&topic.name))?;
+            require(!topic.id.is_nil(), "no topic id")
+        },
+    },
+    Check {
+        name: "group-unchanged-fields",
+        needs: &[HEARTBEATS],
+        sent: "heartbeats with null for what has not changed, also after a new subscription",
+        expected: "the member to own its partition until it reports having given it up",
+        harm: "Java's consumers lose their partitions, or two of them read the same records",
+        repair: "step 3",
+        run: |context| {
+            let (group, topic) = (Group::new(context), Topic::new(context)?.with_id()?);
+            let (other, partition) = (Topic::new(context)?, topic.partition(0));
+            let mut owner = ConsumerMember::join(&group, &Subscription::Topic(&topic.name))?;
+            keep_assignment(context, &mut owner, &partition)?;
+            owner.subscribe(&Subscription::Topic(&other.name))?;
+            let mut next = ConsumerMember::join(&group, &Subscription::Topic(&topic.name))?;
+            repeat(context, SETTLING, || {
+                owner.heartbeat_unchanged().and_then(|()| next.heartbeat()).blamed()?;
+                require(!next.owns(&partition), "two members with that partition")
+            })?;
+            let moves = || owner.heartbeat().and(next.heartbeat()).map(|()| next.owns(&partition));
+            context.until("a partition that stays with its former owner", moves).blamed()
+        },
+    },
+    Check {
+        name: "group-unchanged-pattern",
+        needs: &[PATTERNS],
+        sent: "heartbeats with null for a pattern that has not changed",
+        expected: "the member to keep its partition",
+        harm: "Java's consumers with a pattern lose their partitions",
+        repair: "step 3",
+        run: |context| {
+            let (group, topic) = (Group::new(context), Topic::new(context)?.with_id()?);
+            let mut member = ConsumerMember::join(&group, &Subscription::Pattern(&topic.name))?;
+            keep_assignment(context, &mut member, &topic.partition(0))
+        },
+    },
     Check {
         name: "group-new-topic",
         needs: &[HEARTBEATS],
@@ -104,6 +156,16 @@ pub(super) const CHECKS: &[Check] = &[
 /// Matches this name with a hyphen and one more letter.
 fn pattern(name: &str) -> String {
     format!("{name}-[a-z]")
+}
+
+fn keep_assignment(context: &Context, member: &mut ConsumerMember<'_>, of: &Partition) -> Result {
+    member.await_assignment(of)?;
+    member.heartbeat()?;
+    repeat(context, SETTLING, || {
+        member.heartbeat_unchanged().blamed()?;
+        require(member.heartbeat_interval_ms > 0, "no interval for heartbeats")?;
+        require(member.owns(of), "an assignment without that partition")
+    })
 }
 
 /// A member has the first topic of its pattern. After `interlude`, it must get a second one.

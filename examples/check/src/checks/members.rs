@@ -2,21 +2,23 @@
 
 use super::{Check, Need};
 use crate::client::{self, ClassicMember, ConsumerMember, Group, Subscription, Topic};
-use crate::context::Command;
-use crate::error::{Blame, Error, require};
+use crate::context::{Command, Context};
+use crate::error::{Blame, Error, Result, require};
 use kafka_protocol::messages::ApiKey;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 pub(super) const CLASSIC: &[Need] = &[Need::Api(ApiKey::JoinGroup, 0)];
 /// The lowest that Kafka allows by default.
 const SHORT_SESSION: Duration = Duration::from_secs(6);
+/// It exceeds the session timeout, so that a broker cannot take one for the other.
+const SHORT_REBALANCE: Duration = Duration::from_secs(10);
 
 pub(super) const CHECKS: &[Check] = &[
     Check {
         name: "group-join",
         needs: CLASSIC,
         sent: "the joins of two members, which ask different brokers for their coordinator",
-        expected: "one generation with both, in which each gets its own assignment",
+        expected: "one generation with both subscriptions, the common assignor, and each assignment",
         harm: "Consumers wait for ever, or two of them read the same records",
         repair: "steps 2 to 4, and \"One coordinator for each group\"",
         run: |context| {
@@ -25,27 +27,73 @@ pub(super) const CHECKS: &[Check] = &[
             group.connect()?;
             let ends = [brokers.first(), brokers.last()].map(|it| it.unwrap_or(&context.address));
             let [mut first, mut second] = ends.map(|it| ClassicMember::asking(it, &group, &topic));
+            first.state.preferred = Some("roundrobin");
+            second.state.topic = Topic::new(context)?.name.into();
             ClassicMember::form_group(&mut [&mut first, &mut second]).blamed()?;
-            let are_assigned = first.has_own_assignment()? && second.has_own_assignment()?;
-            require(are_assigned, "another assignment than the leader has sent")
+            first.state.require_responses(&second.state)?;
+            second.state.require_responses(&first.state)
         },
     },
     Check {
         name: "group-silent-member",
         needs: CLASSIC,
         sent: "no more heartbeats of one of two members, whose session timeout is 6 s",
-        expected: "a rebalance without it, after that time",
+        expected: "a rebalance without it after that time, and then an error for its heartbeat",
         harm: "The partitions of a dead consumer are never read, or live consumers are removed",
         repair: "step 3: call `handle_timeout`; and \"One coordinator for each group\"",
         run: |context| {
-            let (group, topic) = (Group::new(context), Topic::new(context)?);
-            let [mut live, mut silent] = [(); 2].map(|()| ClassicMember::new(&group, &topic));
-            silent.state.session_timeout = SHORT_SESSION;
+            let [mut live, mut silent] = with_short_sessions(context)?;
             ClassicMember::form_group(&mut [&mut live, &mut silent])?;
+            let id = live.state.committer.member_id.clone();
+            // If heartbeats renew no session, both end well before the silent member's should.
+            let beat = || live.heartbeat().and_then(|()| silent.heartbeat());
+            repeat(context, SHORT_SESSION / 2, beat).blamed()?;
             ClassicMember::form_group(&mut [&mut live]).blamed()?;
-            let elapsed = silent.state.last_heartbeat.elapsed();
-            // A broker's timer may be coarse.
-            require(elapsed > SHORT_SESSION / 2, format!("its removal after {elapsed:.1?}"))
+            require(live.state.committer.member_id == id, "the removal of the live member")?;
+            require_no_earlier(silent.state.last_heartbeat, SHORT_SESSION)?;
+            require(silent.heartbeat().is_err(), "success for a heartbeat of the removed member")
+        },
+    },
+    Check {
+        name: "group-busy-member",
+        needs: &[Need::Api(ApiKey::JoinGroup, 1)],
+        sent: "heartbeats but no join of a member in a rebalance, whose timeout is 10 s",
+        expected: "the rebalance to end without it, after that time",
+        harm: "A stuck consumer stops its group, or a busy one loses its partitions before it commits",
+        repair: "step 3: call `handle_timeout`",
+        run: |context| {
+            let [mut busy, mut new] = with_short_sessions(context)?;
+            busy.state.rebalance_timeout = SHORT_REBALANCE;
+            new.state.rebalance_timeout = SHORT_REBALANCE;
+            ClassicMember::form_group(&mut [&mut busy])?;
+            let start = Instant::now();
+            let joins = || {
+                _ = busy.heartbeat();
+                new.poll()
+            };
+            context.retry(joins).blamed()?;
+            require_no_earlier(start, SHORT_REBALANCE)
+        },
+    },
+    Check {
+        name: "group-unused-member-id",
+        needs: &[Need::Api(ApiKey::JoinGroup, 4)],
+        sent: "a join with a session timeout of 6 s, whose member id is never used, and another join",
+        expected: "a rebalance that ends with that session at the latest",
+        harm: "A consumer that dies at its start stops its group for minutes",
+        repair: "step 3: call `handle_timeout`",
+        run: |context| {
+            let [mut first, mut dead, mut second] = with_short_sessions(context)?;
+            // A group's first rebalance has a timer of its own.
+            ClassicMember::form_group(&mut [&mut first])?;
+            context.until("no member id", || {
+                _ = (first.poll(), dead.poll());
+                Ok(!dead.state.committer.member_id.is_empty())
+            })?;
+            if dead.state.committer.epoch >= 0 {
+                return Err(Error::Skipped("the broker gives out no id before a join".into()));
+            }
+            ClassicMember::form_group(&mut [&mut first, &mut second]).blamed()
         },
     },
     Check {
@@ -66,6 +114,7 @@ pub(super) const CHECKS: &[Check] = &[
             consumer.await_assignment(&topic.partition(0))?;
             let alone = consumer.committer().epoch;
             let mut classic = ClassicMember::new(&group, &topic);
+            classic.state.is_in_mixed_group = true;
             context.retry(|| {
                 consumer.heartbeat()?;
                 classic.poll()?;
@@ -86,3 +135,34 @@ pub(super) const CHECKS: &[Check] = &[
         },
     },
 ];
+
+/// Members of a new group. All have the same timeout, since a broker may keep one for each group.
+fn with_short_sessions<const N: usize>(context: &Context) -> Result<[ClassicMember<'_>; N]> {
+    let (group, topic) = (Group::new(context), Topic::new(context)?);
+    Ok(std::array::from_fn(|_| {
+        let mut member = ClassicMember::new(&group, &topic);
+        member.state.session_timeout = SHORT_SESSION;
+        member
+    }))
+}
+
+/// A member has been removed by now, whose timer cannot have begun before `start`.
+fn require_no_earlier(start: Instant, timeout: Duration) -> Result {
+    let elapsed = start.elapsed();
+    // A broker's timer may be coarse.
+    require(elapsed > timeout * 3 / 4, format!("its removal after {elapsed:.1?}"))
+}
+
+/// Repeats the step, until one begins that long after the end of the first.
+pub(super) fn repeat(
+    context: &Context,
+    time: Duration,
+    mut step: impl FnMut() -> Result,
+) -> Result {
+    step()?;
+    let start = Instant::now();
+    context.until("slow responses", || {
+        let is_last = start.elapsed() > time;
+        step().map(|()| is_last)
+    })
+}

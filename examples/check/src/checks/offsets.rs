@@ -2,15 +2,19 @@
 
 use super::members::CLASSIC;
 use super::{Check, Need, hold_time, writes_did_not_fail};
-use crate::client::{ClassicMember, Committer, ConsumerMember, Group, Subscription, Topic};
+use crate::client::{
+    ClassicMember, Committer, ConsumerMember, Group, Partition, Subscription, Topic,
+};
 use crate::context::{Command, Context};
 use crate::error::{Blame, Error, Result, name_of, require};
 use kafka_protocol::ResponseError::{
-    self, CoordinatorLoadInProgress, CoordinatorNotAvailable, FencedMemberEpoch, IllegalGeneration,
-    NotCoordinator, RebalanceInProgress, RequestTimedOut, StaleMemberEpoch, UnknownMemberId,
-    UnknownTopicOrPartition,
+    self, CoordinatorLoadInProgress, CoordinatorNotAvailable, FencedMemberEpoch, GroupIdNotFound,
+    IllegalGeneration, NotCoordinator, RebalanceInProgress, RequestTimedOut, StaleMemberEpoch,
+    UnknownMemberId, UnknownTopicOrPartition,
 };
-use kafka_protocol::messages::ApiKey::{self, DeleteGroups, DeleteTopics, OffsetCommit};
+use kafka_protocol::messages::ApiKey::{
+    self, DeleteGroups, DeleteTopics, OffsetCommit, OffsetFetch,
+};
 
 const COMMITS: Need = Need::Api(OffsetCommit, 0);
 /// The errors of a commit that Java's consumer retries. It raises other retriable ones.
@@ -36,6 +40,43 @@ pub(super) const CHECKS: &[Check] = &[
             group.commit(&Committer::NO_MEMBER, &topic, 1).blamed()?;
             group.commit(&Committer::NO_MEMBER, &topic, 2).blamed()?;
             require_offset(group.offset(&topic).blamed()?, 2)
+        },
+    },
+    Check {
+        name: "group-offset-missing",
+        needs: &[COMMITS],
+        sent: "OffsetFetch for a new group",
+        expected: "the offset -1, without an error",
+        harm: "A new consumer stops with an error, or ignores its auto.offset.reset",
+        repair: "step 3",
+        run: |context| {
+            let (group, topic) = (Group::new(context), Topic::new(context)?);
+            group.connect()?;
+            require(group.committed(&topic, 1).blamed()?.is_some(), name_of(GroupIdNotFound))?;
+            require_offset(group.offset(&topic)?, -1)
+        },
+    },
+    Check {
+        name: "group-offset-fields",
+        needs: &[COMMITS],
+        sent: "a commit of several partitions, and one of lower offsets",
+        expected: "the last offset, leader epoch and metadata of each partition",
+        harm: "Consumers skip records, miss a truncation, or lose what they keep with an offset",
+        repair: "steps 1 and 3",
+        run: |context| {
+            let (group, [_, last]) = (Group::new(context), Partition::pair(context)?);
+            let versions = group.connect()?.versions;
+            let has = |key, oldest| versions.highest(key, oldest..=i16::MAX).is_ok();
+            let epoch = if has(OffsetCommit, 6) && has(OffsetFetch, 5) { 0 } else { -1 };
+            let (by_name, count) = (last.topic.without_id(), last.index.min(2) + 1);
+            for (topic, first, epoch) in [(&last.topic, 20, epoch), (&by_name, 10, -1)] {
+                let value = |it: i32| (it.into(), epoch, format!("at {it}").into());
+                let sent: Vec<_> = (first..first + count).map(value).collect();
+                group.commit_all(topic, &sent).blamed()?;
+                let came = group.committed(topic, count).blamed()?.unwrap_or_default();
+                require(came == sent, format!("{came:?} in place of {sent:?}"))?;
+            }
+            Ok(())
         },
     },
     Check {
@@ -146,15 +187,22 @@ pub(super) const CHECKS: &[Check] = &[
         name: "group-deleted",
         needs: &[COMMITS, Need::Restart, Need::Api(DeleteGroups, 0)],
         sent: "a commit, DeleteGroups, and OffsetFetch after a restart",
-        expected: "no offset",
-        harm: "Deleted offsets come back, so a consumer skips records",
+        expected: "no offset, while another group keeps its own",
+        harm: "Deleted offsets come back, or others are lost, so a consumer skips records",
         repair: "step 1: a tombstone deletes its key",
         run: |context| {
-            let (group, topic) = group_with_offset(context)?;
+            let ((group, topic), other) = (group_with_offset(context)?, Group::new(context));
+            other.commit(&Committer::NO_MEMBER, &topic, 1)?;
+            require_offset(group.offset(&topic)?, 1).map_err(Error::in_set_up)?;
             group.delete()?;
             context.until("the offset of a deleted group", || Ok(group.offset(&topic)? == -1))?;
+            require(other.offset(&topic)? == 1, "the loss of the other group's offset")?;
             context.run(Command::Restart)?;
-            require_offset(group.offset(&topic.find_again(context)?)?, -1)
+            let topic = topic.find_again(context)?;
+            if other.offset(&topic)? != 1 {
+                return Err(Error::Skipped("no offset survives a restart".into()));
+            }
+            require_offset(group.offset(&topic)?, -1)
         },
     },
     Check {
@@ -166,6 +214,7 @@ pub(super) const CHECKS: &[Check] = &[
         repair: "step 5",
         run: |context| {
             let (group, old) = group_with_offset(context)?;
+            require_offset(group.offset(&old)?, 1).map_err(Error::in_set_up)?;
             let new = old.recreate(context)?;
             // Kafka's consumers of the classic protocol ask by name.
             let by_name = new.without_id();
@@ -228,7 +277,8 @@ fn commit_while_writes_fail(context: &Context, group: &Group<'_>, topic: &Topic)
     let hold_time = hold_time(|| group.commit(&Committer::NO_MEMBER, topic, 1))?;
     let mut connection = group.connect()?;
     context.run(Command::FailWrites)?;
-    let pending = group.send_commit(&mut connection, &Committer::NO_MEMBER, topic, 2);
+    let pending =
+        group.send_commit(&mut connection, &Committer::NO_MEMBER, topic, &[(2, -1, "".into())]);
     let was_held = !connection.responds_within(hold_time)?;
     context.run(Command::ResumeWrites)?;
     match pending.and_then(|pending| connection.commit_error(&pending)) {

@@ -2,7 +2,7 @@
 
 use super::connection::Pending;
 use super::{Client, Committer, Connection, Group, Topic, text};
-use crate::error::{Error, Result, name_of, of_response};
+use crate::error::{Error, Result, name_of, of_response, require, success};
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::ResponseError::{
     self, IllegalGeneration, InconsistentGroupProtocol, InvalidSessionTimeout, MemberIdRequired,
@@ -13,16 +13,17 @@ use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupId, HeartbeatRequest,
-    JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
+    JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest, SyncGroupResponse,
 };
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use std::time::{Duration, Instant};
 
 const PROTOCOL_TYPE: &str = "consumer";
+/// The assignor that each member has, as its last choice.
 const PROTOCOL: &str = "range";
 /// The defaults of Kafka's consumer.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
-pub(super) const REBALANCE_TIMEOUT_MS: i32 = 300_000;
+pub(super) const REBALANCE_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 enum Phase {
@@ -40,14 +41,19 @@ pub(crate) struct ClassicMember<'a> {
 
 pub(crate) struct State {
     group: GroupId,
-    topic: StrBytes,
+    pub(crate) topic: StrBytes,
     pub(crate) session_timeout: Duration,
+    pub(crate) rebalance_timeout: Duration,
+    /// An assignor that it prefers to the common one.
+    pub(crate) preferred: Option<&'static str>,
+    /// A broker's config may keep classic members out of a group of KIP-848.
+    pub(crate) is_in_mixed_group: bool,
     phase: Phase,
     pub(crate) committer: Committer,
-    /// The number of members in the last response, which only the leader gets.
-    members: usize,
-    assignment: Bytes,
-    /// When it has last sent a heartbeat, or else its first request.
+    /// It has members only if this one is the leader.
+    joined: JoinGroupResponse,
+    synced: SyncGroupResponse,
+    /// When it has last sent `SyncGroup` or a heartbeat, each of which renews its session.
     pub(crate) last_heartbeat: Instant,
 }
 
@@ -62,10 +68,13 @@ impl<'a> ClassicMember<'a> {
             group: group.id(),
             topic: text(&topic.name),
             session_timeout: SESSION_TIMEOUT,
+            rebalance_timeout: REBALANCE_TIMEOUT,
+            preferred: None,
+            is_in_mixed_group: false,
             phase: Phase::Unjoined,
             committer: Committer::NO_MEMBER,
-            members: 0,
-            assignment: Bytes::new(),
+            joined: JoinGroupResponse::default(),
+            synced: SyncGroupResponse::default(),
             last_heartbeat: Instant::now(),
         };
         Self { client: group.client_asking(address), state }
@@ -82,8 +91,8 @@ impl<'a> ClassicMember<'a> {
             others.into_iter().chain(retriable).collect::<Result>()?;
             let states = || members.iter().map(|member| &member.state);
             let generations: Vec<i32> = states().map(|it| it.committer.epoch).collect();
-            let listed: usize = states().map(|it| it.members).sum();
-            let leaders = states().filter(|it| it.members > 0).count();
+            let listed: usize = states().map(|it| it.joined.members.len()).sum();
+            let leaders = states().filter(|it| !it.joined.members.is_empty()).count();
             if generations.iter().min() != generations.iter().max() || leaders != 1 {
                 let came = format!("{leaders} leaders, and the generations {generations:?}");
                 return Err(Error::Retriable(came));
@@ -105,9 +114,9 @@ impl<'a> ClassicMember<'a> {
         awaited?.map_or(Ok(()), |came| Err(Error::Retriable(came)))
     }
 
-    /// Whether the member has the assignment that the leader has made for it.
-    pub(crate) fn has_own_assignment(&self) -> Result<bool> {
-        Ok(self.state.assignment == assignment_for(&self.state.committer.member_id)?)
+    /// Sends a heartbeat, and never joins again.
+    pub(crate) fn heartbeat(&mut self) -> Result {
+        self.client.retry(|connection| success("Heartbeat", self.state.heartbeat(connection)?))
     }
 }
 
@@ -115,6 +124,32 @@ impl<'a> ClassicMember<'a> {
 type Obstacle = Option<String>;
 
 impl State {
+    /// Fails the check unless a stable member, and the leader of the two, were told what was sent.
+    pub(crate) fn require_responses(&self, other: &Self) -> Result {
+        let Self { joined, synced, committer: Committer { member_id, .. }, .. } = self;
+        // Java's consumer needs the first of these, and compares the others unless they are null.
+        let chosen = joined.protocol_name.clone().unwrap_or_default();
+        for name in [&chosen].into_iter().chain(&synced.protocol_name) {
+            require(name == PROTOCOL, format!("the assignor {name:?}"))?;
+        }
+        for name in joined.protocol_type.iter().chain(&synced.protocol_type) {
+            require(name == PROTOCOL_TYPE, format!("the protocol type {name:?}"))?;
+        }
+        require(!joined.skip_assignment || joined.members.is_empty(), "skip_assignment")?;
+        let mut listed = joined.members.iter().chain(&other.joined.members);
+        let sent = self.subscription(PROTOCOL)?;
+        let is_listed = listed.any(|it| it.member_id == *member_id && it.metadata == sent);
+        require(is_listed, "another subscription than the member has sent")?;
+        let is_assigned = synced.assignment == assignment_for(member_id)?;
+        require(is_assigned, "another assignment than the leader has sent")
+    }
+
+    /// Its user data shows which assignor it is for.
+    fn subscription(&self, assignor: &'static str) -> Result<Bytes> {
+        let topics = ConsumerProtocolSubscription::default().with_topics(vec![self.topic.clone()]);
+        versioned(&topics.with_user_data((assignor != PROTOCOL).then(|| assignor.into())))
+    }
+
     fn step(&mut self, connection: &mut Connection<'_>) -> Result<Obstacle> {
         let is_ready = || connection.responds_within(Duration::from_millis(20));
         let (api, code) = match &self.phase {
@@ -141,21 +176,21 @@ impl State {
                 ("JoinGroup", response.error_code)
             }
             Phase::Syncing(pending) => {
-                let response = connection.receive(pending)?;
-                self.assignment = response.assignment;
-                ("SyncGroup", response.error_code)
+                self.synced = connection.receive(pending)?;
+                ("SyncGroup", self.synced.error_code)
             }
-            Phase::Stable => {
-                let request = HeartbeatRequest::default()
-                    .with_group_id(self.group.clone())
-                    .with_member_id(self.committer.member_id.clone())
-                    .with_generation_id(self.committer.epoch);
-                self.last_heartbeat = Instant::now();
-                let version = connection.highest::<HeartbeatRequest>()?;
-                ("Heartbeat", connection.call(version, &request)?.error_code)
-            }
+            Phase::Stable => ("Heartbeat", self.heartbeat(connection)?),
         };
         self.react(api, ResponseError::try_from_code(code))
+    }
+
+    fn heartbeat(&mut self, connection: &mut Connection<'_>) -> Result<i16> {
+        let request = HeartbeatRequest::default()
+            .with_group_id(self.group.clone())
+            .with_member_id(self.committer.member_id.clone())
+            .with_generation_id(self.committer.epoch);
+        self.last_heartbeat = Instant::now();
+        Ok(connection.call(connection.highest::<HeartbeatRequest>()?, &request)?.error_code)
     }
 
     fn react(&mut self, api: &str, error: Option<ResponseError>) -> Result<Obstacle> {
@@ -163,13 +198,14 @@ impl State {
             self.phase = Phase::Stable;
             return Ok(None);
         };
+        // These follow from the broker's configs.
+        let is_kept_out = error == InconsistentGroupProtocol && self.is_in_mixed_group;
+        if error == InvalidSessionTimeout || is_kept_out {
+            return Err(Error::Skipped(format!("a join gets {}", name_of(error))));
+        }
         match error {
             UnknownMemberId => self.committer = Committer::NO_MEMBER,
             MemberIdRequired | IllegalGeneration | RebalanceInProgress => {}
-            // These follow from the broker's configs.
-            InvalidSessionTimeout | InconsistentGroupProtocol => {
-                return Err(Error::Skipped(format!("a join gets {}", name_of(error))));
-            }
             _ => return Err(of_response(api, error)),
         }
         self.phase = Phase::Unjoined;
@@ -177,27 +213,27 @@ impl State {
     }
 
     fn join_request(&self) -> Result<JoinGroupRequest> {
-        let subscription =
-            ConsumerProtocolSubscription::default().with_topics(vec![self.topic.clone()]);
-        let protocol = JoinGroupRequestProtocol::default()
-            .with_name(PROTOCOL.into())
-            .with_metadata(versioned(&subscription)?);
+        let protocols = self.preferred.into_iter().chain([PROTOCOL]).map(|name| {
+            let protocol = JoinGroupRequestProtocol::default().with_name(name.into());
+            Ok(protocol.with_metadata(self.subscription(name)?))
+        });
         Ok(JoinGroupRequest::default()
             .with_group_id(self.group.clone())
             .with_member_id(self.committer.member_id.clone())
-            .with_session_timeout_ms(
-                self.session_timeout.as_millis().try_into().unwrap_or(i32::MAX),
-            )
-            .with_rebalance_timeout_ms(REBALANCE_TIMEOUT_MS)
+            .with_session_timeout_ms(millis(self.session_timeout))
+            .with_rebalance_timeout_ms(millis(self.rebalance_timeout))
             .with_protocol_type(PROTOCOL_TYPE.into())
-            .with_protocols(vec![protocol]))
+            .with_protocols(protocols.collect::<Result<_>>()?))
     }
 
-    fn sync(&mut self, connection: &mut Connection<'_>, joined: JoinGroupResponse) -> Result {
-        let members = if joined.leader == joined.member_id { joined.members } else { Vec::new() };
-        self.members = members.len();
+    fn sync(&mut self, connection: &mut Connection<'_>, mut joined: JoinGroupResponse) -> Result {
+        if joined.leader != joined.member_id {
+            joined.members.clear();
+        }
+        self.joined = joined.clone();
         self.committer = Committer { member_id: joined.member_id, epoch: joined.generation_id };
-        let assignments = members.into_iter().map(|member| {
+        self.last_heartbeat = Instant::now();
+        let assignments = joined.members.into_iter().map(|member| {
             let assignment = SyncGroupRequestAssignment::default()
                 .with_assignment(assignment_for(&member.member_id)?);
             Ok(assignment.with_member_id(member.member_id))
@@ -207,7 +243,7 @@ impl State {
             .with_member_id(self.committer.member_id.clone())
             .with_generation_id(self.committer.epoch)
             .with_protocol_type(Some(PROTOCOL_TYPE.into()))
-            .with_protocol_name(Some(PROTOCOL.into()))
+            .with_protocol_name(joined.protocol_name)
             .with_assignments(assignments.collect::<Result<_>>()?);
         let version = connection.highest::<SyncGroupRequest>()?;
         self.phase = Phase::Syncing(connection.send(version, &request)?);
@@ -234,6 +270,10 @@ impl Drop for ClassicMember<'_> {
             _ = self.client.context.briefly(|| self.state.leave(&mut self.client.connect()?));
         }
     }
+}
+
+pub(super) fn millis(time: Duration) -> i32 {
+    time.as_millis().try_into().unwrap_or(i32::MAX)
 }
 
 /// An assignment without partitions, whose user data shows which member it is for.

@@ -38,7 +38,10 @@ impl Committer {
     pub(crate) const NO_MEMBER: Self = Self { member_id: StrBytes::new(), epoch: -1 };
 }
 
-/// Offsets are those of a topic's partition 0.
+/// The offset of a partition, its leader epoch, and its metadata.
+pub(crate) type Committed = (i64, i32, StrBytes);
+
+/// A single offset is that of a topic's partition 0, and a list begins with that partition.
 pub(crate) struct Group<'a> {
     pub(super) context: &'a Context,
     name: String,
@@ -74,15 +77,21 @@ impl<'a> Group<'a> {
         connection: &mut Connection<'_>,
         committer: &Committer,
         topic: &Topic,
-        offset: i64,
+        values: &[Committed],
     ) -> Result<Pending<OffsetCommitRequest>> {
         let version =
             connection.version::<OffsetCommitRequest>(topic.versions(FIRST_WITH_TOPIC_IDS))?;
-        let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+        let partitions = values.iter().zip(0..).map(|((offset, epoch, metadata), index)| {
+            OffsetCommitRequestPartition::default()
+                .with_partition_index(index)
+                .with_committed_offset(*offset)
+                .with_committed_leader_epoch(*epoch)
+                .with_committed_metadata(Some(metadata.clone()))
+        });
         let topic = OffsetCommitRequestTopic::default()
             .with_name(topic_name(&topic.name))
             .with_topic_id(topic.id)
-            .with_partitions(vec![partition]);
+            .with_partitions(partitions.collect());
         let request = OffsetCommitRequest::default()
             .with_group_id(self.id())
             .with_member_id(committer.member_id.clone())
@@ -99,7 +108,8 @@ impl<'a> Group<'a> {
         offset: i64,
     ) -> Result<Option<ResponseError>> {
         self.client().retry(|connection| {
-            let pending = self.send_commit(connection, committer, topic, offset)?;
+            let pending =
+                self.send_commit(connection, committer, topic, &[(offset, -1, "".into())])?;
             match connection.commit_error(&pending)? {
                 Some(error) if error.is_retriable() => Err(of_response("OffsetCommit", error)),
                 error => Ok(error),
@@ -112,41 +122,71 @@ impl<'a> Group<'a> {
         error.map_or(Ok(()), |error| Err(of_response("OffsetCommit", error)))
     }
 
-    /// The committed offset, or -1 if there is none.
-    pub(crate) fn offset(&self, topic: &Topic) -> Result<i64> {
+    /// Commits in one request, whose response must name each partition.
+    pub(crate) fn commit_all(&self, topic: &Topic, values: &[Committed]) -> Result {
         self.client().retry(|connection| {
-            let version =
-                connection.version::<OffsetFetchRequest>(topic.versions(FIRST_WITH_TOPIC_IDS))?;
-            let response = connection.call(version, &self.offset_request(topic, version))?;
-            let group_errors = response.groups.iter().map(|group| group.error_code);
-            match group_errors.chain([response.error_code]).find(|&code| code != 0) {
-                Some(code) if code == GroupIdNotFound.code() => return Ok(-1),
-                code => success("OffsetFetch", code.unwrap_or(0))?,
-            }
-            let old = response.topics.iter().flat_map(|it| &it.partitions);
-            let new =
-                response.groups.iter().flat_map(|it| &it.topics).flat_map(|it| &it.partitions);
-            let old = old.map(|it| (it.error_code, it.committed_offset));
-            let new = new.map(|it| (it.error_code, it.committed_offset));
-            // Java's consumer takes a partition that is left out for one without an offset.
-            let (code, offset) = old.chain(new).next().unwrap_or((0, -1));
-            success("OffsetFetch", code)?;
-            Ok(offset.max(-1))
+            let pending = self.send_commit(connection, &Committer::NO_MEMBER, topic, values)?;
+            let topics = connection.receive(&pending)?.topics;
+            (0..).take(values.len()).try_for_each(|index| {
+                let named = topics.iter().filter(|it| topic.is(&it.name, it.topic_id));
+                let found =
+                    named.flat_map(|it| &it.partitions).filter(|it| it.partition_index == index);
+                let api = format!("OffsetCommit for partition {index}");
+                success(&api, entry(&api, found)?.error_code)
+            })
         })
     }
 
-    fn offset_request(&self, topic: &Topic, version: i16) -> OffsetFetchRequest {
+    /// The committed offset, or -1 if there is none.
+    pub(crate) fn offset(&self, topic: &Topic) -> Result<i64> {
+        Ok(self.committed(topic, 1)?.iter().flatten().next().map_or(-1, |it| it.0))
+    }
+
+    /// What the group has for that many partitions, or `None` after `GROUP_ID_NOT_FOUND`.
+    pub(crate) fn committed(&self, topic: &Topic, count: i32) -> Result<Option<Vec<Committed>>> {
+        self.client().retry(|connection| {
+            let version =
+                connection.version::<OffsetFetchRequest>(topic.versions(FIRST_WITH_TOPIC_IDS))?;
+            let response = connection.call(version, &self.offset_request(topic, count, version))?;
+            let group_errors = response.groups.iter().map(|group| group.error_code);
+            match group_errors.chain([response.error_code]).find(|&code| code != 0) {
+                Some(code) if code == GroupIdNotFound.code() => return Ok(None),
+                code => success("OffsetFetch", code.unwrap_or(0))?,
+            }
+            let old = response.topics.iter().filter(|it| it.name.0 == *topic.name);
+            let old = old.flat_map(|it| &it.partitions).map(|it| {
+                let value = (it.committed_offset, it.committed_leader_epoch, &it.metadata);
+                (it.partition_index, it.error_code, value)
+            });
+            let new = response.groups.iter().filter(|it| it.group_id == self.id());
+            let new = new.flat_map(|it| &it.topics).filter(|it| topic.is(&it.name, it.topic_id));
+            let new = new.flat_map(|it| &it.partitions).map(|it| {
+                let value = (it.committed_offset, it.committed_leader_epoch, &it.metadata);
+                (it.partition_index, it.error_code, value)
+            });
+            let values = (0..count).map(|index| {
+                // Java's consumer takes a partition that is left out for one without an offset.
+                let found = old.clone().chain(new.clone()).find(|it| it.0 == index);
+                let (_, code, (offset, epoch, metadata)) = found.unwrap_or((0, 0, (-1, -1, &None)));
+                success("OffsetFetch", code)?;
+                Ok((offset.max(-1), epoch, metadata.clone().unwrap_or_default()))
+            });
+            values.collect::<Result<_>>().map(Some)
+        })
+    }
+
+    fn offset_request(&self, topic: &Topic, count: i32, version: i16) -> OffsetFetchRequest {
         let request = OffsetFetchRequest::default();
         if version < 8 {
             let topic = OffsetFetchRequestTopic::default()
                 .with_name(topic_name(&topic.name))
-                .with_partition_indexes(vec![0]);
+                .with_partition_indexes((0..count).collect());
             return request.with_group_id(self.id()).with_topics(Some(vec![topic]));
         }
         let topic = OffsetFetchRequestTopics::default()
             .with_name(topic_name(&topic.name))
             .with_topic_id(topic.id)
-            .with_partition_indexes(vec![0]);
+            .with_partition_indexes((0..count).collect());
         let group = OffsetFetchRequestGroup::default().with_group_id(self.id());
         request.with_groups(vec![group.with_topics(Some(vec![topic]))])
     }
@@ -165,8 +205,10 @@ impl<'a> Group<'a> {
         Client::new(self.context, Target::Controller).retry(|connection| {
             let api = "IncrementalAlterConfigs";
             let version = connection.highest::<IncrementalAlterConfigsRequest>()?;
-            let code = entry(api, connection.call(version, &request)?.responses)?.error_code;
-            success(api, code).map_err(|error| match error {
+            let mut entries = connection.call(version, &request)?.responses;
+            entries
+                .retain(|it| it.resource_type == GROUP_RESOURCE && it.resource_name == *self.name);
+            success(api, entry(api, entries)?.error_code).map_err(|error| match error {
                 Error::Unexpected(_) => Error::Skipped(format!("the broker refuses to set {name}")),
                 other => other,
             })
@@ -194,7 +236,9 @@ pub(super) fn delete(context: &Context, name: &str) -> Result {
     group.client().attempt(|connection| {
         let request = DeleteGroupsRequest::default().with_groups_names(vec![group.id()]);
         let response = connection.call(connection.highest::<DeleteGroupsRequest>()?, &request)?;
-        match entry("DeleteGroups", response.results)?.error_code {
+        match entry("DeleteGroups", response.results.iter().find(|it| it.group_id.0 == *name))?
+            .error_code
+        {
             code if code == GroupIdNotFound.code() => Ok(()),
             code => success("DeleteGroups", code),
         }

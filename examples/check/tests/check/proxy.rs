@@ -150,7 +150,10 @@ impl Proxy {
     pub(crate) fn start(hooks: impl Into<Vec<Hook>>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let mut broker = TestBroker::start();
+        // A hook can shorten a session below Kafka's minimum.
+        let mut broker = TestBroker::builder()
+            .config(|it| it.groups = it.groups.clone().with_session_timeouts_ms(1000, 1_800_000))
+            .start();
         let behind = broker.add_listener("127.0.0.1:0", ("127.0.0.1", address.port()));
         let (mut hooks, commands): (Vec<Hook>, _) = (hooks.into(), Arc::default());
         let has_hooks = !hooks.is_empty();
