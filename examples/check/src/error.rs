@@ -30,6 +30,11 @@ impl Error {
         !matches!(self, Self::Skipped(_) | Self::NotChecked(_))
     }
 
+    /// Whether it comes from [`of_response`] for this error.
+    pub(crate) fn is(&self, error: ResponseError) -> bool {
+        self.to_string().starts_with(&format!("{} in the response to ", name_of(error)))
+    }
+
     /// Makes a mistake that another check looks for a failed set-up of this one.
     pub(crate) fn in_set_up(self) -> Self {
         match self {
@@ -81,7 +86,9 @@ pub(crate) fn success(api: &str, code: i16) -> Result {
 
 pub(crate) fn of_response(api: &str, error: ResponseError) -> Error {
     let came = format!("{} in the response to {api}", name_of(error));
-    if error.is_retriable() { Error::Retriable(came) } else { Error::Unexpected(came) }
+    // Clients retry this one too, though `kafka-protocol` does not say so.
+    let is_retriable = error.is_retriable() || error == ResponseError::ConcurrentTransactions;
+    if is_retriable { Error::Retriable(came) } else { Error::Unexpected(came) }
 }
 
 /// Kafka's name of the error, and its code.

@@ -12,6 +12,7 @@ mod producer_storage;
 mod producers;
 mod records;
 mod sessions;
+mod transactions;
 
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -113,6 +114,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Check> {
         members::CHECKS,
         offsets::CHECKS,
         assignments::CHECKS,
+        transactions::CHECKS,
     ];
     lists.into_iter().flatten()
 }

@@ -231,7 +231,7 @@ fn group_with_offset(context: &Context) -> Result<(Group<'_>, Topic)> {
     Ok((group, topic))
 }
 
-fn require_offset(offset: i64, expected: i64) -> Result {
+pub(super) fn require_offset(offset: i64, expected: i64) -> Result {
     let came = if offset == -1 { "no offset".into() } else { format!("the offset {offset}") };
     require(offset == expected, came)
 }

@@ -4,7 +4,7 @@ use super::connection::Pending;
 use super::{Client, Connection, Target, Topic, text, topic_name};
 use crate::context::{Context, Event, Resource};
 use crate::error::{Error, Result, entry, of_response, success};
-use kafka_protocol::ResponseError::{self, GroupIdNotFound};
+use kafka_protocol::ResponseError::{self, GroupIdNotFound, UnstableOffsetCommit};
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
@@ -144,10 +144,29 @@ impl<'a> Group<'a> {
 
     /// What the group has for that many partitions, or `None` after `GROUP_ID_NOT_FOUND`.
     pub(crate) fn committed(&self, topic: &Topic, count: i32) -> Result<Option<Vec<Committed>>> {
-        self.client().retry(|connection| {
+        self.context.retry(|| self.fetch_offsets(topic, count, false))
+    }
+
+    /// The offset for a reader that requires a stable one, unless a transaction has staged another.
+    pub(crate) fn stable_offset(&self, topic: &Topic) -> Result<Option<i64>> {
+        self.context.retry(|| match self.fetch_offsets(topic, 1, true) {
+            Err(error) if error.is(UnstableOffsetCommit) => Ok(None),
+            committed => Ok(Some(committed?.iter().flatten().next().map_or(-1, |it| it.0))),
+        })
+    }
+
+    fn fetch_offsets(
+        &self,
+        topic: &Topic,
+        count: i32,
+        requires_stable: bool,
+    ) -> Result<Option<Vec<Committed>>> {
+        self.client().attempt(|connection| {
             let version =
                 connection.version::<OffsetFetchRequest>(topic.versions(FIRST_WITH_TOPIC_IDS))?;
-            let response = connection.call(version, &self.offset_request(topic, count, version))?;
+            let request = self.offset_request(topic, count, version);
+            let response =
+                connection.call(version, &request.with_require_stable(requires_stable))?;
             let group_errors = response.groups.iter().map(|group| group.error_code);
             match group_errors.chain([response.error_code]).find(|&code| code != 0) {
                 Some(code) if code == GroupIdNotFound.code() => return Ok(None),

@@ -279,9 +279,12 @@ impl Stored {
 
     /// Fails the check unless the log has exactly these batches, in this order.
     pub(crate) fn require<'a>(&self, batches: impl IntoIterator<Item = &'a Batch>) -> Result {
+        self.require_values(batches.into_iter().flat_map(|it| &it.values).map(String::as_str))
+    }
+
+    pub(crate) fn require_values<'a>(&self, values: impl Iterator<Item = &'a str>) -> Result {
         let stored: Vec<&str> = self.0.iter().map(|it| &*it.value).collect();
-        let values = batches.into_iter().flat_map(|batch| &batch.values);
-        let wanted: Vec<&str> = values.map(String::as_str).collect();
+        let wanted: Vec<&str> = values.collect();
         let came = format!("a log with [{}] in place of [{}]", stored.join(" "), wanted.join(" "));
         require(stored == wanted, came)
     }

@@ -9,15 +9,17 @@ mod log;
 mod produce;
 mod requests;
 mod topics;
+mod transaction;
 
 pub(crate) use classic::ClassicMember;
 pub(crate) use connection::{Connection, Versions};
 pub(crate) use consumer::{ConsumerMember, Subscription};
 pub(crate) use fetch::{Fetch, Fetched, Session};
 pub(crate) use group::{Committer, Group};
-pub(crate) use log::Log;
+pub(crate) use log::{Log, Stored};
 pub(crate) use produce::{Batch, Flaw, Produced, Producer};
 pub(crate) use topics::{Partition, Topic};
+pub(crate) use transaction::{Outcome, TransactionalProducer};
 
 use crate::context::{Context, Resource};
 use crate::error::{Error, Result, entry, success};
@@ -156,7 +158,8 @@ fn explanation(message: Option<&str>) -> String {
 }
 
 fn coordinator(connection: &mut Connection<'_>, key_type: i8, group: &str) -> Result<String> {
-    let version = connection.highest::<FindCoordinatorRequest>()?;
+    // Version 0 knows only groups.
+    let version = connection.version::<FindCoordinatorRequest>(key_type.into()..=i16::MAX)?;
     let request = FindCoordinatorRequest::default().with_key_type(key_type);
     if version < 4 {
         let found = connection.call(version, &request.with_key(text(group)))?;

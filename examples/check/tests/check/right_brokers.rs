@@ -190,6 +190,32 @@ fn no_right_broker_fails() {
 }
 
 #[test]
+fn transactions_need_only_the_versions_of_old_clients() {
+    let old = Hook::after(|_, _: &ApiVersionsRequest, response| {
+        response.finalized_features.clear();
+        for api in &mut response.api_keys {
+            api.max_version = match ApiKey::try_from(api.api_key) {
+                Ok(ApiKey::AddPartitionsToTxn | ApiKey::EndTxn | ApiKey::InitProducerId) => 0,
+                Ok(ApiKey::FindCoordinator) => 1,
+                Ok(ApiKey::Produce | ApiKey::TxnOffsetCommit) => 3,
+                Ok(ApiKey::Fetch | ApiKey::OffsetFetch) => 7,
+                _ => api.max_version,
+            };
+        }
+    });
+    let run = Run::of(&[
+        &Proxy::start([old]).address,
+        "--only=transaction",
+        "--skip=transaction-restart",
+    ]);
+    assert_eq!(
+        (run.status, run.names("skip")),
+        (Some(0), vec!["transaction-epoch-bump"]),
+        "{run:#?}"
+    );
+}
+
+#[test]
 fn a_check_is_skipped_with_the_reason_and_never_counts_as_passed() {
     let no_sessions = Hook::after(|_, _: &FetchRequest, response| response.session_id = 0);
     let no_groups = with_versions(|key, _, newest| match key {

@@ -196,7 +196,7 @@ fn is_listed(request: &FetchRequest, partition: &PartitionData) -> bool {
     listed.any(|it| it.partition == partition.partition_index)
 }
 
-fn waits_to_the_end() -> Hook {
+pub(super) fn waits_to_the_end() -> Hook {
     Hook::on(|call, request: FetchRequest| {
         let max_wait = Duration::from_millis(request.max_wait_ms.try_into().unwrap());
         let start = Instant::now();

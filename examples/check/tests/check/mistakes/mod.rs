@@ -3,6 +3,7 @@
 mod fetch;
 mod group;
 mod producer;
+mod transaction;
 
 use crate::commands::run_with_commands;
 use crate::proxy::{Hook, Proxy};
@@ -14,7 +15,7 @@ use std::time::Duration;
 type Case = (&'static str, Hook, &'static str);
 
 fn cases() -> impl Iterator<Item = Case> {
-    [producer::cases(), fetch::cases(), group::cases()].into_iter().flatten()
+    [producer::cases(), fetch::cases(), group::cases(), transaction::cases()].into_iter().flatten()
 }
 
 #[test]

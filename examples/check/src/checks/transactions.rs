@@ -1,0 +1,441 @@
+//! Transactions: their outcomes, what consumers see of them, their fencing and their offsets.
+
+use super::fetches::{LONG_WAIT, require_before_timeout};
+use super::offsets::require_offset;
+use super::{Check, Need};
+use crate::client::Outcome::{Abort, Commit};
+use crate::client::TransactionalProducer as Producer;
+use crate::client::{Batch, ClassicMember, Committer, Fetch, Group, Log, Stored, Topic};
+use crate::context::{Command, Context};
+use crate::error::{Blame, Error, Result, require};
+use kafka_protocol::ResponseError::{
+    self, IllegalGeneration, InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState,
+    ProducerFenced, StaleMemberEpoch, TransactionAbortable, UnknownMemberId,
+};
+use kafka_protocol::messages::ApiKey;
+use std::time::{Duration, Instant};
+
+const ADD: Need = Need::Api(ApiKey::AddPartitionsToTxn, 0);
+const END: Need = Need::Api(ApiKey::EndTxn, 0);
+const LIST: Need = Need::Api(ApiKey::ListOffsets, 2);
+const OFFSETS: Need = Need::Api(ApiKey::TxnOffsetCommit, 3);
+const STABLE: Need = Need::Api(ApiKey::OffsetFetch, 7);
+/// The last is right for a broker that gives the successor another producer id.
+const FENCED: &[ResponseError] = &[InvalidProducerEpoch, ProducerFenced, InvalidProducerIdMapping];
+const ENDED: &[ResponseError] =
+    &[InvalidProducerEpoch, ProducerFenced, InvalidTxnState, TransactionAbortable];
+
+pub(super) const CHECKS: &[Check] = &[
+    Check {
+        name: "transaction-series",
+        needs: &[ADD, END],
+        sent: "30 commits and aborts without a pause, and a commit of the id's next producer",
+        expected: "success, and exactly the committed records with read_committed",
+        harm: "Producers fail, or consumers miss committed records or get aborted ones",
+        repair: "\"Transactions\"",
+        run: |context| in_each_version(context, series).blamed(),
+    },
+    Check {
+        name: "transaction-partitions",
+        needs: &[ADD, END],
+        sent: "an abort and a commit, each with records in three partitions of two topics",
+        expected: "only the committed records in each partition",
+        harm: "Consumers get a part of a transaction, or stall",
+        repair: "\"Transactions\": each partition gets a marker",
+        run: |context| {
+            in_each_version(context, |log, producer| {
+                let [second, third] = &mut Log::pair(context)?;
+                let mut logs = [log, second, third];
+                for (value, outcome) in [("aborted", Abort), ("committed", Commit)] {
+                    if producer.version == 1 {
+                        producer.add_partitions(&logs.each_ref().map(|it| it.partition.clone()))?;
+                    }
+                    logs.iter_mut().try_for_each(|log| producer.produce(log, value))?;
+                    producer.end(outcome)?;
+                }
+                logs.into_iter().try_for_each(|log| require_committed(log, "committed"))
+            })
+        },
+    },
+    Check {
+        name: "transaction-retries",
+        needs: &[ADD, END],
+        sent: "batches and EndTxn twice, as after a lost response",
+        expected: "success, and each committed record once",
+        harm: "A producer fails though its transaction has ended, or stores records twice",
+        repair: "\"Requests\"",
+        run: |context| {
+            in_each_version(context, |log, producer| {
+                for (value, outcome) in [("aborted", Abort), ("one", Commit), ("two", Commit)] {
+                    producer.fork().write(log, value)?;
+                    producer.write(log, value)?;
+                    producer.fork().end(outcome)?;
+                    producer.end(outcome)?;
+                }
+                require_committed(log, "one two")
+            })
+        },
+    },
+    Check {
+        name: "transaction-isolation",
+        needs: &[ADD, END, LIST],
+        sent: "interleaved transactions of two producers, and fetches from each record",
+        expected: "with read_committed only committed records, up to the open transaction",
+        harm: "Consumers get records that are aborted or open, or miss committed ones",
+        repair: "\"Requests\": `FetchExchange` and `Exchange::list_offsets`",
+        run: |context| in_two_steps(context, Pause::Nothing, interleave, require_isolation),
+    },
+    Check {
+        name: "transaction-wake-up",
+        needs: &[ADD, END],
+        sent: "a fetch with read_committed that may wait for 20 s, and then a commit",
+        expected: "the commit to end that wait",
+        harm: "Each transaction reaches its consumers late",
+        repair: "\"Delayed fetches\": a marker changes its partition too",
+        run: |context| {
+            in_each_version(context, |log, producer| {
+                let mut fetch = Fetch::of([(&log.partition, log.end - 1)]);
+                fetch.max_wait = LONG_WAIT;
+                fetch.is_read_committed = true;
+                let (mut connection, start) = (log.connect()?, Instant::now());
+                let pending = connection.send_fetch(&fetch)?;
+                let has_waited = !connection.responds_within(Duration::from_millis(500))?;
+                producer.end(Commit)?;
+                connection.fetched(&pending, &fetch.listed)?.successful()?;
+                require_before_timeout(start)?;
+                has_waited.then_some(()).ok_or(Error::Skipped("the fetch has not waited".into()))
+            })
+        },
+    },
+    Check {
+        name: "transaction-late-batch",
+        needs: &[ADD, END],
+        sent: "a batch that arrives after the abort of its transaction",
+        expected: "an error such as INVALID_TXN_STATE (48)",
+        harm: "The batch blocks consumers for ever, or is committed with the next transaction",
+        repair: "\"Transactions\": `Call::Admission`",
+        run: |context| {
+            in_each_version(context, |log, producer| {
+                producer.fork().end(Abort)?;
+                // Until the marker is written, a batch may still join the transaction.
+                log.read_at_level(true)?;
+                require_error("Produce", producer.produce(log, "late"), ENDED)
+            })
+        },
+    },
+    Check {
+        name: "transaction-epoch-bump",
+        needs: &[ADD, END, Need::Api(ApiKey::InitProducerId, 3)],
+        sent: "an abort, InitProducerId twice with the producer's id and epoch, and a commit",
+        expected: "success, and only the committed record",
+        harm: "A producer cannot go on after a batch has failed",
+        repair: "\"Requests\"",
+        run: |context| {
+            in_each_version(context, |log, producer| {
+                producer.end(Abort)?;
+                producer.fork().init()?;
+                producer.init()?;
+                commit(producer, log, "committed")?;
+                require_committed(log, "committed")
+            })
+        },
+    },
+    Check {
+        name: "transaction-fencing",
+        needs: &[ADD, END],
+        sent: "InitProducerId during a transaction, and requests of the id's former producer",
+        expected: "an abort, and INVALID_PRODUCER_EPOCH (47) or PRODUCER_FENCED (90) for each",
+        harm: "Two instances of an application write the same results",
+        repair: "\"Transactions\"",
+        run: |context| in_two_steps(context, Pause::Nothing, open, require_fencing),
+    },
+    Check {
+        name: "transaction-timeout",
+        needs: &[ADD, END],
+        sent: "a transaction that stays open beyond its timeout of 3 s, and then its commit",
+        expected: "an abort once that time is over, and an error such as PRODUCER_FENCED (90)",
+        harm: "A producer that has crashed blocks consumers for ever",
+        repair: "step 5: poll a shard at its `next_deadline`",
+        run: |context| in_two_steps(context, Pause::Timeout, open, require_timeout),
+    },
+    Check {
+        name: "transaction-offsets",
+        needs: &[ADD, END, OFFSETS, STABLE],
+        sent: "offsets of a new group in transactions, and OffsetFetch before and after each end",
+        expected: "UNSTABLE_OFFSET_COMMIT (88) with require_stable, and only committed offsets",
+        harm: "An application processes records twice, or skips them",
+        repair: "\"Transactions\": a marker for `__consumer_offsets` goes to the group shard",
+        run: |context| in_two_steps(context, Pause::Nothing, stage_first, require_staging),
+    },
+    Check {
+        name: "transaction-stale-offsets",
+        needs: &[ADD, END, OFFSETS, Need::Api(ApiKey::JoinGroup, 0)],
+        sent: "offsets of a former generation, of an unknown member and of a fenced producer",
+        expected: "ILLEGAL_GENERATION (22), UNKNOWN_MEMBER_ID (25) and INVALID_PRODUCER_EPOCH (47)",
+        harm: "An instance that has lost a partition commits its results all the same",
+        repair: "\"Message types\": pass `TxnOffsetCommit` to `stage_offsets`",
+        run: |context| {
+            let (group, topic) = (Group::new(context), Topic::new(context)?);
+            let [mut first, mut second] = [(); 2].map(|()| ClassicMember::new(&group, &topic));
+            ClassicMember::form_group(&mut [&mut first])?;
+            let former = first.state.committer.clone();
+            ClassicMember::form_group(&mut [&mut first, &mut second])?;
+            let current = &second.state.committer;
+            let unknown = Committer { member_id: "unknown".into(), ..current.clone() };
+            let stale = [IllegalGeneration, UnknownMemberId, StaleMemberEpoch];
+            in_each_version(context, |log, producer| {
+                stage(producer, &group, current, log, 1)?;
+                let send = |by| producer.send_offset(&group, by, log, 2);
+                require_error("a former generation's offset", send(&former), &stale)?;
+                require_error("an unknown member's offset", send(&unknown), &stale)?;
+                producer.successor()?;
+                require_error("a fenced producer's offset", send(current), FENCED)?;
+                require_error("AddOffsetsToTxn", producer.add_offsets(&group), FENCED)
+            })
+        },
+    },
+    Check {
+        name: "transaction-restart-end",
+        needs: &[ADD, END, Need::Restart],
+        sent: "a commit directly before a restart, and then a commit of the id's next producer",
+        expected: "the records of both",
+        harm: "A crash loses a committed transaction, or blocks its id",
+        repair: "\"Restarts\", steps 2 and 4",
+        run: |context| {
+            let first = |log: &mut _, producer: &mut _| commit(producer, log, "first");
+            in_two_steps(context, Pause::Restart, first, |log, producer, ()| {
+                require_committed(log, "first")?;
+                commit(&mut producer.successor()?, log, "next")?;
+                require_committed(log, "first next")
+            })
+        },
+    },
+    Check {
+        name: "transaction-restart-isolation",
+        needs: &[ADD, END, LIST, Need::Restart],
+        sent: "committed, aborted and open transactions, and after a restart fetches and a commit",
+        expected: "each transaction to be as it was before",
+        harm: "After a restart, consumers get records that are aborted or open",
+        repair: "\"Restarts\", steps 1 and 2",
+        run: |context| in_two_steps(context, Pause::Restart, interleave, require_isolation),
+    },
+    Check {
+        name: "transaction-restart-fencing",
+        needs: &[ADD, END, Need::Restart],
+        sent: "an open transaction, a restart, InitProducerId, and requests of the former producer",
+        expected: "an abort, and INVALID_PRODUCER_EPOCH (47) or PRODUCER_FENCED (90) for each",
+        harm: "After a restart, a transaction blocks consumers, or two instances write",
+        repair: "\"Restarts\", step 2",
+        run: |context| in_two_steps(context, Pause::Restart, open, require_fencing),
+    },
+    Check {
+        name: "transaction-restart-offsets",
+        needs: &[ADD, END, OFFSETS, STABLE, Need::Restart],
+        sent: "an offset in a transaction, and after a restart OffsetFetch and the commit",
+        expected: "UNSTABLE_OFFSET_COMMIT (88) with require_stable, and then that offset",
+        harm: "After a restart, an application processes records twice, or skips them",
+        repair: "\"Restarts\", step 2",
+        run: |context| in_two_steps(context, Pause::Restart, stage_first, require_staging),
+    },
+];
+
+/// What comes between the two steps of a scenario.
+#[derive(Clone, Copy, PartialEq)]
+enum Pause {
+    Nothing,
+    Timeout,
+    Restart,
+}
+
+/// Runs the scenario in each transaction version, on a transaction that has the record `open`.
+fn in_each_version<'a>(
+    context: &'a Context,
+    scenario: impl Fn(&mut Log<'a>, &mut Producer<'a>) -> Result,
+) -> Result {
+    let run = |log: &mut _, it: &mut _| open(log, it).and_then(|_| scenario(log, it).blamed());
+    in_two_steps(context, Pause::Nothing, run, |_, _, ()| Ok(()))
+}
+
+/// Sets each transaction version up, and then checks each.
+fn in_two_steps<'a, T>(
+    context: &'a Context,
+    pause: Pause,
+    set_up: impl Fn(&mut Log<'a>, &mut Producer<'a>) -> Result<T>,
+    check: impl Fn(&mut Log<'a>, &mut Producer<'a>, T) -> Result,
+) -> Result {
+    let timeout = Duration::from_secs(match pause {
+        Pause::Nothing => 60,
+        Pause::Timeout => 3,
+        Pause::Restart => 600,
+    });
+    let in_version = |version, mut error| {
+        if let Error::Mistake(came) | Error::Unexpected(came) = &mut error {
+            *came = format!("{came}, in transaction version {version}");
+        }
+        error
+    };
+    let mut begun = Vec::new();
+    for version in 1..=Producer::newest_version(context)? {
+        let (mut log, mut producer) =
+            (Log::new(context)?, Producer::new(context, version, timeout)?);
+        let value = set_up(&mut log, &mut producer).map_err(|it| in_version(version, it))?;
+        begun.push((log, producer, value));
+    }
+    if pause == Pause::Restart {
+        context.run(Command::Restart)?;
+    }
+    begun.into_iter().try_for_each(|(mut log, mut producer, value)| {
+        log.find_again()?;
+        check(&mut log, &mut producer, value)
+            .blamed()
+            .map_err(|it| in_version(producer.version, it))
+    })
+}
+
+/// Begins a transaction, and returns a time before that.
+fn open(log: &mut Log<'_>, producer: &mut Producer<'_>) -> Result<Instant> {
+    let start = Instant::now();
+    match producer.write(log, "open") {
+        Err(Error::Unexpected(_)) if start.elapsed() >= producer.timeout => {
+            Err(Error::NotChecked("the first write has outlasted its transaction".into()))
+        }
+        written => written.map(|()| start),
+    }
+}
+
+fn commit(producer: &mut Producer<'_>, log: &mut Log<'_>, value: &str) -> Result {
+    producer.write(log, value)?;
+    producer.end(Commit)
+}
+
+fn require_error(request: &str, result: Result, errors: &[ResponseError]) -> Result {
+    match result {
+        Ok(()) => require(false, format!("success for {request}")),
+        Err(error) if errors.iter().any(|&it| error.is(it)) => Ok(()),
+        other => other,
+    }
+}
+
+/// Waits until no transaction is open. A consumer must then get these values, and no others.
+fn require_committed(log: &mut Log<'_>, values: &str) -> Result {
+    log.read_at_level(true)?.require_values(values.split_whitespace())
+}
+
+fn series(log: &mut Log<'_>, producer: &mut Producer<'_>) -> Result {
+    let mut committed = vec!["open".to_owned()];
+    for (number, outcome) in (1..=30).zip([Commit, Abort, Abort, Commit].into_iter().cycle()) {
+        let value = format!("{}{number}", if outcome == Commit { "c" } else { "aborted" });
+        producer.write(log, &value)?;
+        producer.end(outcome)?;
+        committed.extend((outcome == Commit).then_some(value));
+    }
+    commit(&mut producer.successor()?, log, "next")?;
+    require_committed(log, &format!("{} next", committed.join(" ")))
+}
+
+/// Leaves a transaction of `first` open, between two records without a producer.
+fn interleave(log: &mut Log<'_>, first: &mut Producer<'_>) -> Result {
+    let second = &mut Producer::new(log.context(), first.version, first.timeout)?;
+    commit(first, log, "c1")?;
+    first.write(log, "aborted1")?;
+    commit(second, log, "c2")?;
+    first.write(log, "aborted2")?;
+    second.write(log, "aborted3")?;
+    first.end(Abort)?;
+    commit(first, log, "c3")?;
+    second.end(Abort)?;
+    log.store(&Batch::plain(0))?;
+    first.write(log, "open")?;
+    log.store(&Batch::plain(1)).map(drop)
+}
+
+fn require_isolation(log: &mut Log<'_>, producer: &mut Producer<'_>, (): ()) -> Result {
+    let all = log.read()?;
+    all.require_values("c1 aborted1 c2 aborted2 aborted3 c3 plain0 open plain1".split(' '))?;
+    let Stored(all) = all;
+    let [.., stable, open, behind] = &*all else { return require(false, "too few records") };
+    for from in all.iter().map(|it| it.offset).filter(|&it| it < open.offset) {
+        let due = all.iter().filter(|it| (from..open.offset).contains(&it.offset));
+        let due = due.map(|it| &*it.value).filter(|it| !it.starts_with("aborted"));
+        log.read_until(from, true, &stable.value)?.written().require_values(due)?;
+    }
+    let fetch = Fetch { is_read_committed: true, ..Fetch::of([(&log.partition, open.offset)]) };
+    let fetched = log.context().retry(|| log.connect()?.fetch(&fetch)?.successful())?;
+    require(fetched.records(&log.partition).is_empty(), "the open transaction's record")?;
+    let reported = fetched.part(&log.partition).map_or(-1, |it| it.last_stable_offset);
+    for (api, last) in [("Fetch", reported), ("ListOffsets", log.list_offset(Fetch::LATEST, true)?)]
+    {
+        let came = format!("the last stable offset {last} from {api}, in place of {}", open.offset);
+        // A marker may lie between the two records.
+        require(stable.offset < last && last <= open.offset, came)?;
+    }
+    let end = log.list_offset(Fetch::LATEST, false)?;
+    require(end > behind.offset, format!("the end {end} from ListOffsets with read_uncommitted"))?;
+    producer.end(Commit)?;
+    require_committed(log, "c1 c2 c3 plain0 open plain1")
+}
+
+fn require_fencing(log: &mut Log<'_>, former: &mut Producer<'_>, _: Instant) -> Result {
+    let mut successor = former.successor()?;
+    require_committed(log, "")?;
+    require_error("Produce", former.produce(log, "fenced"), FENCED)?;
+    // The former producer must neither add to this transaction nor end it.
+    successor.write(log, "committed")?;
+    require_error("AddPartitionsToTxn", former.add_partitions(&[log.partition.clone()]), FENCED)?;
+    require_error("a commit", former.end(Commit), FENCED)?;
+    require_error("an abort", former.end(Abort), FENCED)?;
+    successor.end(Commit)?;
+    require_committed(log, "committed")?;
+    // This comes last, since Kafka aborts an open transaction before it compares the epochs.
+    match former.init() {
+        Err(Error::Skipped(_)) => Ok(()),
+        result => require_error("InitProducerId", result, FENCED),
+    }
+}
+
+fn require_timeout(log: &mut Log<'_>, producer: &mut Producer<'_>, start: Instant) -> Result {
+    require_committed(log, "")?;
+    // A broker's timer may be a little early.
+    require(start.elapsed() + Duration::from_secs(1) > producer.timeout, "an early abort")?;
+    require_error("a commit", producer.end(Commit), ENDED)?;
+    producer.successor().map(drop)
+}
+
+fn stage(
+    it: &mut Producer<'_>,
+    group: &Group<'_>,
+    by: &Committer,
+    log: &Log<'_>,
+    offset: i64,
+) -> Result {
+    if it.version == 1 {
+        it.add_offsets(group)?;
+    }
+    it.send_offset(group, by, log, offset)
+}
+
+/// The first offset of a new group, in a transaction without records.
+fn stage_first<'a>(log: &mut Log<'a>, producer: &mut Producer<'a>) -> Result<Group<'a>> {
+    let group = Group::new(log.context());
+    stage(producer, &group, &Committer::NO_MEMBER, log, 1).blamed().map(|()| group)
+}
+
+fn require_staging(log: &mut Log<'_>, producer: &mut Producer<'_>, group: Group<'_>) -> Result {
+    let topic = log.partition.topic.clone();
+    for (staged, outcome, before, after) in
+        [(1, Commit, -1, 1), (2, Abort, 1, 1), (3, Commit, 1, 3)]
+    {
+        if staged > 1 {
+            producer.write(log, "result")?;
+            stage(producer, &group, &Committer::NO_MEMBER, log, staged)?;
+        }
+        require(group.stable_offset(&topic)?.is_none(), "no error while an offset is staged")?;
+        require_offset(group.offset(&topic)?, before)?;
+        producer.end(outcome)?;
+        let unstable = || Error::Retriable("UNSTABLE_OFFSET_COMMIT (88) after EndTxn".into());
+        let offset = log.context().retry(|| group.stable_offset(&topic)?.ok_or_else(unstable))?;
+        require_offset(offset, after)?;
+    }
+    let is_whole = group.committed(&topic, 1)? == Some(vec![(3, 0, "state".into())]);
+    require(is_whole, "an offset without its leader epoch or its metadata")
+}

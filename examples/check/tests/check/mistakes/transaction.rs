@@ -1,0 +1,128 @@
+//! Mistakes with transactions.
+
+use super::Case;
+use crate::proxy::{Call, Hook};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::wire::bytes::BytesMut;
+use kafka_coordination::wire::kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_coordination::wire::kafka_protocol::messages::{
+    AddOffsetsToTxnRequest, EndTxnRequest, FetchRequest, InitProducerIdRequest, ListOffsetsRequest,
+    OffsetFetchRequest, ProduceRequest, TxnOffsetCommitRequest,
+};
+use kafka_coordination::wire::kafka_protocol::records::{
+    Compression, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions,
+};
+use std::collections::HashSet;
+use std::sync::Mutex;
+
+pub(super) fn cases() -> Vec<Case> {
+    let refuses_all = Hook::after(|_, _: &InitProducerIdRequest, response| {
+        response.error_code = ErrorCode::InvalidRequest.code();
+    });
+    let old_epoch = Hook::after(|_, _: &EndTxnRequest, it| it.producer_id = (-1).into());
+    let first_partition_only = fetches(|_, _, partition| {
+        partition.aborted_transactions.take_if(|_| partition.partition_index > 0);
+    });
+    let no_list = fetches(|_, _, it| it.aborted_transactions = None);
+    let no_stable_offset = fetches(|_, _, it| it.last_stable_offset = it.high_watermark);
+    let begun_earlier = fetches(|_, offset, partition| {
+        let aborted = partition.aborted_transactions.get_or_insert_default();
+        aborted.retain(|it| it.first_offset >= offset);
+    });
+    let lists_the_end = Hook::before(|_, it: &mut ListOffsetsRequest| it.isolation_level = 0);
+    let list_not_stored = fetches(|call, _, partition| {
+        partition.aborted_transactions.take_if(|_| call.restarts() > 0);
+    });
+    let unknown_after_restart = Hook::after(|call, _: &InitProducerIdRequest, response| {
+        if call.restarts() > 0 {
+            response.error_code = ErrorCode::InvalidTxnState.code();
+        }
+    });
+    let no_bump = Hook::after(|_, request: &InitProducerIdRequest, response| {
+        if request.producer_epoch >= 0 {
+            response.error_code = ErrorCode::ProducerFenced.code();
+        }
+    });
+    let any_end = || Hook::after(|_, _: &EndTxnRequest, it| it.error_code = 0);
+    let any_batch = || {
+        Hook::after(|_, _: &ProduceRequest, response| {
+            let partition = &mut response.responses[0].partition_responses[0];
+            if partition.error_code != ErrorCode::ConcurrentTransactions.code() {
+                partition.error_code = 0;
+                partition.base_offset = partition.base_offset.max(0);
+            }
+        })
+    };
+    let any_group = Hook::after(|_, _: &AddOffsetsToTxnRequest, it| it.error_code = 0);
+    let any_member = Hook::before(|_, request: &mut TxnOffsetCommitRequest| {
+        request.member_id = "".into();
+        request.generation_id = -1;
+    });
+    let no_timeout =
+        Hook::before(|_, it: &mut InitProducerIdRequest| it.transaction_timeout_ms = 600_000);
+    let never_aborts = Hook::before(|_, it: &mut EndTxnRequest| it.committed = true);
+    let ignores_stable = |restarts| {
+        Hook::before(move |call, request: &mut OffsetFetchRequest| {
+            request.require_stable &= call.restarts() < restarts;
+        })
+    };
+    vec![
+        // It takes the longest, so it begins first.
+        ("transaction-timeout", no_timeout, "for 30 s"),
+        ("transaction-series", refuses_all, "INVALID_REQUEST (42)"),
+        ("transaction-series", old_epoch, "in transaction version 2"),
+        ("transaction-series", fetches(shorten_markers), "a marker whose key"),
+        ("transaction-partitions", first_partition_only, "in place of [committed]"),
+        ("transaction-retries", ends_once(), "INVALID_TXN_STATE (48)"),
+        ("transaction-restart-end", unknown_after_restart, "INVALID_TXN_STATE (48)"),
+        ("transaction-isolation", no_list, "aborted1"),
+        ("transaction-isolation", begun_earlier, "aborted2"),
+        ("transaction-isolation", no_stable_offset, "from Fetch"),
+        ("transaction-isolation", lists_the_end, "from ListOffsets"),
+        ("transaction-restart-isolation", list_not_stored, "aborted1"),
+        ("transaction-wake-up", super::fetch::waits_to_the_end(), "only at the end of the wait"),
+        ("transaction-late-batch", any_batch(), "success for Produce"),
+        ("transaction-epoch-bump", no_bump, "PRODUCER_FENCED (90)"),
+        ("transaction-fencing", any_batch(), "success for Produce"),
+        ("transaction-restart-fencing", any_end(), "success for a commit"),
+        ("transaction-timeout", any_end(), "success for a commit"),
+        ("transaction-offsets", ignores_stable(0), "no error while"),
+        ("transaction-offsets", never_aborts, "the offset 2"),
+        ("transaction-restart-offsets", ignores_stable(1), "no error while"),
+        ("transaction-stale-offsets", any_member, "success for a former generation"),
+        ("transaction-stale-offsets", any_group, "success for AddOffsetsToTxn"),
+    ]
+}
+
+/// Changes the partition of each response to `Fetch`, given its fetch offset.
+fn fetches(change: fn(&Call<'_>, i64, &mut PartitionData)) -> Hook {
+    Hook::after(move |call, request: &FetchRequest, response| {
+        let offset = request.topics[0].partitions[0].fetch_offset;
+        change(call, offset, &mut response.responses[0].partitions[0]);
+    })
+}
+
+/// The key of a marker lacks its version.
+fn shorten_markers(_: &Call<'_>, _: i64, partition: &mut PartitionData) {
+    let mut stored = partition.records.take().unwrap_or_default();
+    let mut changed = BytesMut::new();
+    while let Ok(mut batch) = RecordBatchDecoder::decode(&mut stored) {
+        for marker in batch.records.iter_mut().filter(|it| it.control) {
+            marker.key = marker.key.as_ref().map(|it| it.slice(2..));
+        }
+        let options = RecordEncodeOptions { version: 2, compression: Compression::None };
+        RecordBatchEncoder::encode(&mut changed, &batch.records, &options).unwrap();
+    }
+    partition.records = Some(changed.freeze());
+}
+
+/// The coordinator forgets how a transaction has ended.
+fn ends_once() -> Hook {
+    let ended = Mutex::new(HashSet::new());
+    Hook::after(move |_, request: &EndTxnRequest, response| {
+        let end = (request.producer_id, request.producer_epoch, request.committed);
+        if response.error_code == 0 && !ended.lock().unwrap().insert(end) {
+            response.error_code = ErrorCode::InvalidTxnState.code();
+        }
+    })
+}
