@@ -152,7 +152,7 @@ fn require_byte_limits(context: &Context) -> Result {
     }
     let both = Fetch::of([(&first.partition, starts[0]), (&second.partition, starts[1])]);
     // Each fetch must lack one of the two records. With 20 kB, either partition alone would fit.
-    let fetches = [
+    let limited = [
         ("both partitions despite max_bytes", Fetch { max_bytes: 1 << 10, ..both.clone() }, starts),
         ("all despite max_bytes", Fetch { max_bytes: 20 << 10, ..both.clone() }, lasts),
         (
@@ -163,7 +163,7 @@ fn require_byte_limits(context: &Context) -> Result {
     ];
     await_record(&first, &both)?;
     at_both_levels(|level| {
-        fetches.iter().try_for_each(|(came, fetch, [one, other])| {
+        limited.iter().try_for_each(|(came, fetch, [one, other])| {
             let fetched =
                 context.retry(|| first.connect()?.fetch(&fetch.at(level))?.successful())?;
             require(

@@ -189,13 +189,13 @@ fn retry_after_restart<const N: usize>(context: &Context, age: Duration, retries
     let mut log = Log::new(context)?;
     let batches: [Batch; N] = Producer::new(context, 'a')?.with_records_aged(age).batches();
     let (before, after) = batches.split_at(N - 1);
-    let (earlier, retried) = before.split_at(before.len() - retries);
+    let (earlier, last) = before.split_at(before.len() - retries);
     log.store_all(earlier)?;
-    let offsets = store_and_retry(&mut log, retried)?;
+    let offsets = store_and_retry(&mut log, last)?;
     context.run(Command::Restart)?;
     log.find_again()?;
     log.read()?.require(before).map_err(Error::in_set_up)?;
-    require_duplicates(&mut log, retried, &offsets)?;
+    require_duplicates(&mut log, last, &offsets)?;
     log.store_all(after).blamed()?;
     log.read()?.require(&batches)
 }
