@@ -103,7 +103,7 @@ pub(super) const CHECKS: &[Check] = &[
                 producer.end(Commit)?;
                 connection.fetched(&pending, &fetch.listed)?.successful()?;
                 require_before_timeout(start)?;
-                has_waited.then_some(()).ok_or(Error::Skipped("the fetch has not waited".into()))
+                if has_waited { Ok(()) } else { Err(Error::Skipped("no fetch has waited".into())) }
             })
         },
     },
@@ -381,7 +381,8 @@ fn require_fencing(log: &mut Log<'_>, former: &mut Producer<'_>, _: Instant) -> 
     require_error("Produce", former.produce(log, "fenced"), FENCED)?;
     // The former producer must neither add to this transaction nor end it.
     successor.write(log, "committed")?;
-    require_error("AddPartitionsToTxn", former.add_partitions(&[log.partition.clone()]), FENCED)?;
+    let partitions = [log.partition.clone()];
+    require_error("AddPartitionsToTxn", former.add_partitions(&partitions), FENCED)?;
     require_error("a commit", former.end(Commit), FENCED)?;
     require_error("an abort", former.end(Abort), FENCED)?;
     successor.end(Commit)?;
@@ -420,6 +421,7 @@ fn stage_first<'a>(log: &mut Log<'a>, producer: &mut Producer<'a>) -> Result<Gro
     stage(producer, &group, &Committer::NO_MEMBER, log, 1).blamed().map(|()| group)
 }
 
+#[expect(clippy::needless_pass_by_value, reason = "`in_two_steps` hands the group over")]
 fn require_staging(log: &mut Log<'_>, producer: &mut Producer<'_>, group: Group<'_>) -> Result {
     let topic = log.partition.topic.clone();
     for (staged, outcome, before, after) in

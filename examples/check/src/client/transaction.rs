@@ -118,7 +118,8 @@ impl<'a> TransactionalProducer<'a> {
                 let mut results = named.flat_map(|it| &it.results_by_partition);
                 Some(results.find(|it| it.partition_index == *index)?.partition_error_code)
             });
-            let mut codes: Vec<i16> = codes.collect::<Option<_>>().ok_or(other_partitions(api))?;
+            let mut codes =
+                codes.collect::<Option<Vec<_>>>().ok_or_else(|| other_partitions(api))?;
             // That error only says that another partition has failed.
             codes.sort_by_key(|&it| it == OperationNotAttempted.code());
             codes.into_iter().try_for_each(|code| success(api, code))
@@ -184,7 +185,8 @@ impl<'a> TransactionalProducer<'a> {
                 it.call(it.version::<TxnOffsetCommitRequest>(0..=newest)?, &request)?.topics;
             let named = topics.into_iter().filter(|it| topic.is(&it.name, it.topic_id));
             let found = named.flat_map(|it| it.partitions).find(|it| it.partition_index == *index);
-            success("TxnOffsetCommit", found.ok_or(other_partitions("TxnOffsetCommit"))?.error_code)
+            let api = "TxnOffsetCommit";
+            success(api, found.ok_or_else(|| other_partitions(api))?.error_code)
         })
     }
 
