@@ -5,8 +5,10 @@ import re
 import resource
 import shlex
 import signal
+import subprocess
 import threading
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -34,8 +36,8 @@ KAFKA_TURN = 1
 # A run takes three minutes at most, apart from its commands.
 LINE_SECONDS = 360
 START_SECONDS = 60
-# The counts follow the last of these lines.
 RESULT = re.compile(r"(ok|skip|FAIL) +([\w-]+):? ?(.*)")
+COUNTS = re.compile(r"\d+ passed, \d+ failed, \d+ skipped")
 # A write beyond the limit on file sizes then fails, and does not kill the broker. Its log must not be such a file.
 SURVIVING_THE_LIMIT = "sh", "-c", 'trap "" XFSZ; exec "$@" 2>&1', "sh"
 
@@ -226,14 +228,19 @@ def as_shell_commands(commands: Mapping[str, Callable[[], object]]) -> Iterator[
 
 
 def passes(report: Report, subject: Subject, launcher: Launcher) -> None:
-    outcomes: dict[str, tuple[str, str]] = {}
+    path = str(build("check", features=""))
+    listed = subprocess.run([path, "--list", *subject.options], stdout=subprocess.PIPE, text=True, check=True)
+    selected = [line.split()[0] for line in listed.stdout.splitlines()]
+    outcomes: dict[str, list[tuple[str, str]]] = defaultdict(list)
     with as_shell_commands(subject.commands) as options:
-        command = [str(build("check", features="")), subject.address, *subject.options, *options]
-        process = Process("the check", command, launcher.log("check"))
-        while found := RESULT.fullmatch(process.until(time.monotonic() + LINE_SECONDS)):
-            outcomes[found[2]] = found[1], found[3]
-    for name, (outcome, detail) in outcomes.items():
+        process = Process("the check", [path, subject.address, *subject.options, *options], launcher.log("check"))
+        while not COUNTS.fullmatch(line := process.until(time.monotonic() + LINE_SECONDS)):
+            if found := RESULT.fullmatch(line):
+                outcomes[found[2]].append((found[1], found[3]))
+    strays = sorted(set(selected) ^ set(outcomes))
+    report.check("the lines are those of the selected checks", bool(selected) and not strays, strays)
+    for name in selected:
         wanted = "skip" if name.startswith(tuple(subject.skips)) else "ok"
-        report.check(f"{name}: {wanted}", outcome == wanted, f"{outcome} {detail}")
+        report.check(f"{name}: {wanted}", [outcome for outcome, _ in outcomes[name]] == [wanted], outcomes[name])
     status = process.ended(START_SECONDS)
     report.check("the program exits with 0", status == 0, f"{status}: {process.last_output()}")
