@@ -1,4 +1,4 @@
-//! The report as JUnit's XML, which CI systems display.
+//! The report as XML in the format of `JUnit`, which CI systems display.
 
 use crate::verdict::{Outcome, Verdict};
 use quick_xml::Writer;

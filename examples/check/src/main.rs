@@ -53,6 +53,7 @@ struct Options {
     /// The time for the whole run, with its commands [default: 175, and the time of the commands]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
     timeout: Option<u32>,
+    #[allow(clippy::doc_markdown, reason = "the terminal shows this text")]
     /// Also write the results to this file, in the XML format of JUnit
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
