@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// How long a check waits for one response or condition: the `request.timeout.ms` of Kafka's clients.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a step waits if no verdict depends on its response, such as the close of a session.
 const MOMENT: Duration = Duration::from_secs(3);
 /// The `retry.backoff.ms` of Kafka's clients.

@@ -30,9 +30,11 @@ impl Report {
 
     /// Prints the check's line. A required check fails in place of a skip.
     pub(crate) fn add(&mut self, check: &'static Check, result: Result, is_required: bool) {
+        // Any other skip leaves a status that is not 0 already.
+        let is_missing = is_required && matches!(result, Err(Error::Skipped(_)));
         let result = result.map_err(|error| self.unless_repeated(check, error));
         let mut verdict = Verdict::new(check, &result);
-        if is_required && matches!(verdict.outcome, Outcome::Skipped | Outcome::NotChecked) {
+        if is_missing {
             verdict.outcome = Outcome::Failed;
             verdict.text = format!("It is required, but was skipped: {}.", verdict.text);
         }
@@ -91,7 +93,9 @@ impl Report {
             self.verdicts.iter().filter(|it| it.check.module() == module).collect();
         for verdict in &verdicts {
             // What follows the first clause differs between checks that lack the same thing.
-            let reason = verdict.text.split([',', ':', '.']).next().unwrap_or_default();
+            let reason = [", ", ": ", ". "].iter().fold(&*verdict.text, |text, end| {
+                text.split_once(end).map_or(text, |(clause, _)| clause)
+            });
             match (verdict.outcome, reasons.iter_mut().find(|it| it.0 == reason)) {
                 (Outcome::Passed, _) => passed += 1,
                 (Outcome::Failed, _) => failed.push(verdict.check.name),

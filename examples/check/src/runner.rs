@@ -6,7 +6,7 @@
 use crate::Options;
 use crate::checks::{Check, Need};
 use crate::client::{self, Connection, Versions};
-use crate::context::{self, Command, Context, Event, FirstRecord, NO_TIME, Resource};
+use crate::context::{self, Command, Context, Event, FirstRecord, NO_TIME, PATIENCE, Resource};
 use crate::error::{Error, Result};
 use crate::report::{self, Report};
 use crate::verdict::{REMEDY_FOR_A_STOP, escaped};
@@ -203,13 +203,17 @@ impl Runner<'_> {
         // A broker that has stopped at a failed write may run again.
         self.is_broker_gone = false;
         let start = Instant::now();
-        let problem = match line.as_deref().map(shell) {
+        // Writes must resume, also after the end of the run's time.
+        let grace =
+            if matches!(command, Command::ResumeWrites) { PATIENCE } else { Duration::ZERO };
+        let deadline = self.options.timeout.map(|_| self.end.max(start + grace));
+        let problem = match line.as_deref().map(|line| shell(line, deadline)) {
             Some(Ok(status)) if status.success() => None,
             Some(Ok(status)) if matches!(command, Command::ResumeWrites) => {
                 Some(format!("{option} has ended with {status}. {REMEDY_FOR_A_STOP}"))
             }
             Some(Ok(status)) => Some(format!("{option} has ended with {status}")),
-            Some(Err(error)) => Some(format!("{option} cannot be run: {error}")),
+            Some(Err(error)) => Some(format!("{option} has not run to its end: {error}")),
             None => Some(format!("a check has used {option}, which is not among its needs")),
         };
         self.failed_command = self.failed_command.take().or(problem);
@@ -253,10 +257,21 @@ fn run_check(check: &Check, context: &Context) -> Result {
 }
 
 /// The command's output goes to standard error, so that standard output has only the report.
-fn shell(line: &str) -> io::Result<process::ExitStatus> {
+fn shell(line: &str, deadline: Option<Instant>) -> io::Result<process::ExitStatus> {
     let (program, option) = if cfg!(windows) { ("cmd", "/C") } else { ("sh", "-c") };
     let mut command = process::Command::new(program);
-    command.args([option, line]).stdin(Stdio::null()).stdout(io::stderr()).status()
+    command.args([option, line]).stdin(Stdio::null()).stdout(io::stderr());
+    let mut child = command.spawn()?;
+    loop {
+        if let Some(status) = child.try_wait()? {
+            return Ok(status);
+        }
+        if deadline.is_some_and(|it| Instant::now() >= it) {
+            child.kill()?;
+            return Err(io::Error::other(NO_TIME));
+        }
+        thread::sleep(Duration::from_millis(10));
+    }
 }
 
 #[cfg(test)]

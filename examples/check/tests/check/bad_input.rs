@@ -38,8 +38,7 @@ fn a_wrong_call_ends_with_2_before_any_request() {
     assert_eq!(proxy.broker.request_count(ApiKey::ApiVersions), 0);
 }
 
-#[test]
-fn a_peer_that_is_no_broker_ends_the_run_with_2() {
+pub(crate) fn a_peer_that_is_no_broker_ends_the_run_with_2() {
     // An `ApiVersions` that claims four billion entries.
     let false_count = b"\0\0\0\x0b\0\0\0\x01\0\0\xff\xff\xff\xff\x0f";
     let peers: [(&[u8], bool, &str); 6] = [
@@ -102,8 +101,7 @@ fn a_failed_set_up_blames_no_step() {
     );
 }
 
-#[test]
-fn a_broker_that_stops_gets_no_step_blamed_and_ends_the_run() {
+pub(crate) fn a_broker_that_stops_gets_no_step_blamed_and_ends_the_run() {
     let has_stopped = AtomicBool::new(false);
     let stops = Hook::on_frames(None, move |call, frame| {
         let is_commit = frame[..2] == (ApiKey::OffsetCommit as i16).to_be_bytes();
@@ -164,8 +162,7 @@ fn many_partitions_do_not_multiply_what_they_share() {
     });
 }
 
-#[test]
-fn lasting_faults_end_a_check_with_one_escaped_line() {
+pub(crate) fn lasting_faults_end_a_check_with_one_escaped_line() {
     // No resolver is asked for a name with a zero byte.
     let host = format!("\u{1b}[2J\nok \0{}", "x".repeat(2000));
     let advertises = Hook::after(move |_, _: &MetadataRequest, response| {

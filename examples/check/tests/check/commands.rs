@@ -133,8 +133,7 @@ fn a_failure_outweighs_a_command_without_effect() {
     assert_eq!(run.status, Some(1));
 }
 
-#[test]
-fn a_broker_that_stops_at_a_failed_write_gets_one_failure_with_the_remedy() {
+pub(crate) fn a_broker_that_stops_at_a_failed_write_gets_one_failure_with_the_remedy() {
     let has_stopped = AtomicBool::new(false);
     let stops = Hook::on_frames(None, move |call, frame| {
         let stops = call.writes_fail();
@@ -146,14 +145,12 @@ fn a_broker_that_stops_at_a_failed_write_gets_one_failure_with_the_remedy() {
     assert!(run.output.contains("let --resume-writes start it again.\n"), "{run:#?}");
 }
 
-#[test]
-fn the_time_of_commands_counts_against_the_timeout_and_writes_resume() {
+pub(crate) fn the_timeout_ends_a_command_and_writes_resume() {
     let proxy = Proxy::start([]);
-    let commands = ["--fail-writes=sleep 20", "--resume-writes=echo resumed", "--timeout=20"];
+    let commands =
+        ["--fail-writes=exec sleep 3600", "--resume-writes=echo resumed", "--timeout=25"];
     let run = Run::of(&[&[&*proxy.address, "--only=group-write-error"][..], &commands].concat());
-    assert!(
-        run.output.starts_with("skip  group-write-error: the run had no time left"),
-        "{run:#?}"
-    );
     assert!(run.status == Some(2) && run.errors.starts_with("resumed\n"), "{run:#?}");
+    let error = "error: --fail-writes has not run to its end: the run had no time left";
+    assert!(run.errors.contains(error), "{run:#?}");
 }

@@ -95,3 +95,21 @@ fn each_check_can_be_selected_alone_and_has_a_guide() {
     };
     assert_eq!(selected.output.lines().count(), names.iter().filter(is_selected).count());
 }
+
+/// Each of these waits for about 30 seconds, and Cargo would run only one for each core.
+#[test]
+fn faults_that_outlast_a_timeout() {
+    let tests: &[fn()] = &[
+        bad_input::a_peer_that_is_no_broker_ends_the_run_with_2,
+        bad_input::a_broker_that_stops_gets_no_step_blamed_and_ends_the_run,
+        bad_input::lasting_faults_end_a_check_with_one_escaped_line,
+        report::a_check_that_runs_out_of_time_ends_the_run_with_2,
+        report::the_junit_report_has_each_line_and_keeps_text_from_the_broker_as_text,
+        right_brokers::a_group_that_stays_does_not_keep_the_topics,
+        #[cfg(unix)]
+        commands::a_broker_that_stops_at_a_failed_write_gets_one_failure_with_the_remedy,
+        #[cfg(unix)]
+        commands::the_timeout_ends_a_command_and_writes_resume,
+    ];
+    side_by_side(tests, |test| test());
+}

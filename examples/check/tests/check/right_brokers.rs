@@ -274,8 +274,7 @@ fn a_run_removes_its_own_topics_and_groups_and_no_others() {
     assert_eq!(created, deleted);
 }
 
-#[test]
-fn a_group_that_stays_does_not_keep_the_topics() {
+pub(crate) fn a_group_that_stays_does_not_keep_the_topics() {
     let proxy = Proxy::start([Hook::after(|_, _: &DeleteGroupsRequest, response| {
         response.results[0].error_code = ErrorCode::CoordinatorNotAvailable.code();
     })]);
