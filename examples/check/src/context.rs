@@ -38,8 +38,17 @@ pub(crate) enum Event {
     Ended(usize, Result),
 }
 
-/// What has come in place of the run's first record, once a scenario has needed records.
-pub(crate) type FirstRecord = Arc<OnceLock<Option<String>>>;
+pub(crate) type FirstRecord = Arc<Probe>;
+
+/// The log that shows for the whole run whether records can be written and read.
+#[derive(Default)]
+pub(crate) struct Probe {
+    /// Its topic, and the offset of its first record.
+    pub(crate) place: OnceLock<(String, i64)>,
+    /// What has come in place of that record, once a scenario has needed records.
+    pub(crate) problem: OnceLock<Option<String>>,
+    pub(crate) problem_after_restart: OnceLock<Option<String>>,
+}
 
 pub(crate) struct Context {
     pub(crate) address: String,
@@ -49,6 +58,7 @@ pub(crate) struct Context {
     end: Cell<Instant>,
     events: Sender<Event>,
     pub(crate) first_record: FirstRecord,
+    pub(crate) has_restarted: Cell<bool>,
 }
 
 impl Context {
@@ -60,7 +70,15 @@ impl Context {
         first_record: FirstRecord,
     ) -> Self {
         let address = address.to_owned();
-        Self { address, prefix, names: Cell::new(0), end: Cell::new(end), events, first_record }
+        Self {
+            address,
+            prefix,
+            names: Cell::new(0),
+            end: Cell::new(end),
+            events,
+            first_record,
+            has_restarted: Cell::new(false),
+        }
     }
 
     #[cfg(test)]
@@ -85,6 +103,7 @@ impl Context {
         self.notify(Event::Awaits(command, reply));
         let end = end.recv().unwrap_or(Err("the run has ended"));
         self.end.set(end.map_err(|reason| Error::NotChecked(reason.into()))?);
+        self.has_restarted.update(|it| it || matches!(command, Command::Restart));
         Ok(())
     }
 

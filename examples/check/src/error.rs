@@ -16,7 +16,7 @@ pub(crate) enum Error {
     Retriable(String),
     /// A client fails or stalls. Until a scenario calls [`Blame::blamed`], this is a failed set-up.
     Unexpected(String),
-    /// No guide explains it: a response cannot be decoded, or has a value that no request can carry.
+    /// No step is blamed for it: a response cannot be decoded, or clients cannot use it.
     Undecodable(String),
     /// The broker no longer takes connections.
     Gone(String),

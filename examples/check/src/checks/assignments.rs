@@ -66,6 +66,21 @@ pub(super) const CHECKS: &[Check] = &[
         },
     },
     Check {
+        name: "group-consumer-leave",
+        needs: &[HEARTBEATS],
+        sent: "a heartbeat with the epoch -1, by which the owner of a partition leaves",
+        expected: "another member to get that partition, long before a session ends",
+        harm: "The partitions of a consumer that has closed are not read until its session ends",
+        repair: "step 1",
+        run: |context| {
+            let (group, topic) = (Group::new(context), Topic::new(context)?.with_id()?);
+            let mut owner = ConsumerMember::join(&group, &Subscription::Topic(&topic.name))?;
+            owner.await_assignment(&topic.partition(0))?;
+            let mut next = ConsumerMember::join(&group, &Subscription::Topic(&topic.name))?;
+            owner.leave().and_then(|()| next.await_assignment(&topic.partition(0))).blamed()
+        },
+    },
+    Check {
         name: "group-new-topic",
         needs: &[HEARTBEATS],
         sent: "a subscription to a missing topic, and then that topic's creation",

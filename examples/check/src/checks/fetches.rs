@@ -11,6 +11,8 @@ use uuid::Uuid;
 
 /// A `max_wait_ms` that even a slow broker does not need for a response that is due.
 pub(super) const LONG_WAIT: Duration = Duration::from_secs(20);
+/// A fetch that has no response after this time has arrived, and waits.
+pub(super) const ARRIVAL: Duration = Duration::from_millis(500);
 /// A broker may repeat a partition, or return early, a few times for reasons of its own.
 pub(super) const TRIES: usize = 5;
 
@@ -174,18 +176,22 @@ fn require_byte_limits(context: &Context) -> Result {
     })
 }
 
-/// Most of these fetches at the end of a log must wait.
+/// Most of these fetches at the end of a log must wait, and not all of those far too long.
 pub(super) fn require_waits(
     fetch: &Fetch,
     mut send: impl FnMut(&Fetch) -> Result<Fetched>,
 ) -> Result {
-    let mut waits = 0;
+    let (mut waits, mut shortest) = (0, Duration::MAX);
     for _ in 0..TRIES {
         let start = Instant::now();
-        send(fetch)?;
-        waits += usize::from(start.elapsed() >= fetch.max_wait / 2);
+        send(fetch)?.without_null()?;
+        if start.elapsed() >= fetch.max_wait / 2 {
+            waits += 1;
+            shortest = shortest.min(start.elapsed());
+        }
         if waits > TRIES / 2 {
-            return Ok(());
+            let came = format!("no wait below {shortest:.1?} in place of {:?}", fetch.max_wait);
+            return require(shortest < 10 * fetch.max_wait, came);
         }
     }
     require(false, "responses without any wait")
@@ -199,8 +205,7 @@ fn require_end_of_wait(context: &Context, change: impl Fn(&mut Log<'_>) -> Resul
             (Fetch { max_wait: LONG_WAIT, ..log.fetch_from_end().at(level) }, log.end);
         let (mut connection, start) = (log.connect()?, Instant::now());
         let pending = connection.send_fetch(&fetch)?;
-        // This lets the fetch arrive first.
-        if connection.responds_within(Duration::from_millis(500))? {
+        if connection.responds_within(ARRIVAL)? {
             connection.fetched(&pending, &fetch.listed)?;
             return Err(Error::Skipped("the broker lets no fetch wait".into()));
         }
@@ -241,7 +246,7 @@ pub(super) fn is_out_of_range(fetched: Fetched, partition: &Partition) -> Result
 }
 
 /// A closed connection counts too, since a client then asks for the metadata again.
-fn require_retriable_error(fetched: Result<Fetched>, partition: &Partition) -> Result {
+pub(super) fn require_retriable_error(fetched: Result<Fetched>, partition: &Partition) -> Result {
     match fetched.and_then(Fetched::successful) {
         Err(Error::Retriable(_)) => Ok(()),
         Err(error) => Err(error).blamed(),

@@ -35,6 +35,35 @@ pub(super) const CHECKS: &[Check] = &[
         },
     },
     Check {
+        name: "group-oldest-version",
+        needs: CLASSIC,
+        sent: "the joins of one member and then another, in the oldest version that the broker lists",
+        expected: "a rebalance that waits for the first member",
+        harm: "Older consumers remove each other from their group",
+        repair: "step 1",
+        run: |context| {
+            let [mut first, mut second] = members(context, |it| it.state.is_oldest = true)?;
+            ClassicMember::form_group(&mut [&mut first]).blamed()?;
+            let id = first.state.committer.member_id.clone();
+            ClassicMember::form_group(&mut [&mut first, &mut second]).blamed()?;
+            require(first.state.committer.member_id == id, "the removal of the first member")
+        },
+    },
+    Check {
+        name: "group-leave",
+        needs: &[Need::Api(ApiKey::JoinGroup, 0), Need::Api(ApiKey::LeaveGroup, 0)],
+        sent: "LeaveGroup for one of two members, whose session timeout is 45 s",
+        expected: "a rebalance without it, long before that time",
+        harm: "The partitions of a consumer that has closed are not read until its session ends",
+        repair: "step 1",
+        run: |context| {
+            let [mut staying, mut leaving] = members(context, |_| {})?;
+            ClassicMember::form_group(&mut [&mut staying, &mut leaving])?;
+            context.retry(|| leaving.leave()).blamed()?;
+            ClassicMember::form_group(&mut [&mut staying]).blamed()
+        },
+    },
+    Check {
         name: "group-silent-member",
         needs: CLASSIC,
         sent: "no more heartbeats of one of two members, whose session timeout is 6 s",
@@ -136,14 +165,20 @@ pub(super) const CHECKS: &[Check] = &[
     },
 ];
 
-/// Members of a new group. All have the same timeout, since a broker may keep one for each group.
-fn with_short_sessions<const N: usize>(context: &Context) -> Result<[ClassicMember<'_>; N]> {
+/// Members of a new group, each with this change.
+fn members<const N: usize>(
+    context: &Context,
+    change: fn(&mut ClassicMember<'_>),
+) -> Result<[ClassicMember<'_>; N]> {
     let (group, topic) = (Group::new(context), Topic::new(context)?);
-    Ok(std::array::from_fn(|_| {
-        let mut member = ClassicMember::new(&group, &topic);
-        member.state.session_timeout = SHORT_SESSION;
-        member
-    }))
+    let mut members = std::array::from_fn(|_| ClassicMember::new(&group, &topic));
+    members.iter_mut().for_each(change);
+    Ok(members)
+}
+
+/// All members have the same timeout, since a broker may keep one for each group.
+fn with_short_sessions<const N: usize>(context: &Context) -> Result<[ClassicMember<'_>; N]> {
+    members(context, |it| it.state.session_timeout = SHORT_SESSION)
 }
 
 /// A member has been removed by now, whose timer cannot have begun before `start`.

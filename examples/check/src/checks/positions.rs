@@ -1,11 +1,13 @@
 //! What tells a consumer where to read: the ends of a log, `ListOffsets` and `Metadata`.
 
-use super::fetches::{at_both_levels, await_record, is_out_of_range, readable_log};
+use super::fetches::{
+    at_both_levels, await_record, is_out_of_range, readable_log, require_retriable_error,
+};
 use super::{Check, Need};
 use crate::client::{Batch, Connection, Fetch, Log, Produced, Topic};
 use crate::context::Context;
 use crate::error::{Blame, Error, Result, entry, require, success};
-use kafka_protocol::messages::ApiKey::{CreateTopics, DeleteRecords, ListOffsets, Metadata};
+use kafka_protocol::messages::ApiKey::{self, CreateTopics, DeleteRecords, ListOffsets, Metadata};
 use std::ops::RangeInclusive;
 
 const REPAIR: &str = "\"Offsets and metadata\"";
@@ -107,9 +109,9 @@ pub(super) const CHECKS: &[Check] = &[
         name: "fetch-leader-epoch",
         // Clients trust the epochs of no earlier version.
         needs: &[Need::Api(Metadata, 9)],
-        sent: "a fetch and ListOffsets with the leader epoch that Metadata gives",
-        expected: "no error, and no later epoch",
-        harm: "A consumer waits for metadata that never comes",
+        sent: "a fetch and ListOffsets with the leader epoch that Metadata gives, and a later one",
+        expected: "no later epoch, and only for that one an error such as UNKNOWN_LEADER_EPOCH (75)",
+        harm: "A consumer waits for metadata that never comes, or reads from a former leader",
         repair: REPAIR,
         run: |context| {
             let log = readable_log(context)?;
@@ -132,7 +134,7 @@ fn require_within(what: &str, value: i64, right: RangeInclusive<i64>) -> Result 
 fn require_ends(logs: &[Log<'_>; 3], is_read_committed: bool) -> Result {
     let [a, b, c] = logs;
     let fetch = Fetch::of([(&a.partition, a.end), (&b.partition, b.end), (&c.partition, c.start)]);
-    let fetched = a.connect()?.fetch(&fetch.at(is_read_committed))?.successful()?;
+    let fetched = a.connect()?.fetch(&fetch.at(is_read_committed))?.successful()?.without_null()?;
     for Log { partition, start, end, .. } in logs {
         let part = fetched.part(partition);
         let part = part.ok_or_else(|| Error::Mistake("a response that lacks one".into()))?;
@@ -242,6 +244,12 @@ fn require_leader_epoch(log: &Log<'_>) -> Result {
     let record = fetched.records(&log.partition).first();
     let record = record.ok_or_else(|| Error::Retriable("responses without records".into()))?;
     require_within("batch's epoch", record.fields.partition_leader_epoch.into(), known.clone())?;
+    // Earlier versions carry no epoch.
+    if connection.versions.highest(ApiKey::Fetch, 9..=i16::MAX).is_ok() {
+        let later =
+            Fetch { leader_epoch: leader_epoch.saturating_add(1000), ..log.fetch_from_start() };
+        require_retriable_error(log.connect()?.fetch(&later), &log.partition)?;
+    }
     let times = Fetch { leader_epoch, ..Fetch::of([(&log.partition, Fetch::LATEST)]) };
     match connection.list_offsets(&times) {
         Err(Error::Skipped(_)) => Ok(()),

@@ -195,6 +195,26 @@ pub(super) const CHECKS: &[Check] = &[
         },
     },
     Check {
+        name: "producer-sequence-wrap",
+        needs: &[],
+        sent: "batches whose sequence numbers go from 2147483647 to 0, between two and inside one",
+        expected: "all to be stored",
+        harm: "A producer fails after two billion records for one partition",
+        repair: "step 4",
+        run: |context| {
+            let mut log = Log::new(context)?;
+            let (a, b) = (Producer::new(context, 'a')?, Producer::new(context, 'b')?);
+            let firsts = [a.batch_at(i32::MAX - 1), b.batch_at(i32::MAX - 2)];
+            log.store_all(&firsts).map_err(|error| match error {
+                Error::Unexpected(came) => Error::Skipped(format!("a first batch gets {came}")),
+                other => other,
+            })?;
+            let others = [a.batch_at(0), b.batch_at(i32::MAX), b.batch_at(1)];
+            log.store_all(&others).blamed()?;
+            log.read()?.require(firsts.iter().chain(&others))
+        },
+    },
+    Check {
         name: "producer-checksum",
         needs: &[],
         sent: "a batch with a wrong checksum",

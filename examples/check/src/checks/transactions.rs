@@ -1,6 +1,6 @@
 //! Transactions: their outcomes, what consumers see of them, their fencing and their offsets.
 
-use super::fetches::{LONG_WAIT, require_before_timeout};
+use super::fetches::{ARRIVAL, LONG_WAIT, require_before_timeout};
 use super::offsets::require_offset;
 use super::{Check, Need};
 use crate::client::Outcome::{Abort, Commit};
@@ -13,6 +13,7 @@ use kafka_protocol::ResponseError::{
     ProducerFenced, StaleMemberEpoch, TransactionAbortable, UnknownMemberId,
 };
 use kafka_protocol::messages::ApiKey;
+use std::thread;
 use std::time::{Duration, Instant};
 
 const ADD: Need = Need::Api(ApiKey::AddPartitionsToTxn, 0);
@@ -20,6 +21,8 @@ const END: Need = Need::Api(ApiKey::EndTxn, 0);
 const LIST: Need = Need::Api(ApiKey::ListOffsets, 2);
 const OFFSETS: Need = Need::Api(ApiKey::TxnOffsetCommit, 3);
 const STABLE: Need = Need::Api(ApiKey::OffsetFetch, 7);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
+const LONG_TIMEOUT: Duration = Duration::from_secs(600);
 /// The last is right for a broker that gives the successor another producer id.
 const FENCED: &[ResponseError] = &[InvalidProducerEpoch, ProducerFenced, InvalidProducerIdMapping];
 const ENDED: &[ResponseError] =
@@ -83,29 +86,16 @@ pub(super) const CHECKS: &[Check] = &[
         expected: "with read_committed only committed records, up to the open transaction",
         harm: "Consumers get records that are aborted or open, or miss committed ones",
         repair: "\"Requests\": `FetchExchange` and `Exchange::list_offsets`",
-        run: |context| in_two_steps(context, Pause::Nothing, interleave, require_isolation),
+        run: |context| in_two_steps(context, None, interleave, require_isolation),
     },
     Check {
         name: "transaction-wake-up",
         needs: &[ADD, END],
-        sent: "a fetch with read_committed that may wait for 20 s, and then a commit",
-        expected: "the commit to end that wait",
-        harm: "Each transaction reaches its consumers late",
+        sent: "a fetch with read_committed that may wait for 20 s, a batch, and then its commit",
+        expected: "no records before the commit, which ends that wait",
+        harm: "Consumers get each transaction late, or before it has ended",
         repair: "\"Delayed fetches\": a marker changes its partition too",
-        run: |context| {
-            in_each_version(context, |log, producer| {
-                let mut fetch = Fetch::of([(&log.partition, log.end - 1)]);
-                fetch.max_wait = LONG_WAIT;
-                fetch.is_read_committed = true;
-                let (mut connection, start) = (log.connect()?, Instant::now());
-                let pending = connection.send_fetch(&fetch)?;
-                let has_waited = !connection.responds_within(Duration::from_millis(500))?;
-                producer.end(Commit)?;
-                connection.fetched(&pending, &fetch.listed)?.successful()?;
-                require_before_timeout(start)?;
-                if has_waited { Ok(()) } else { Err(Error::Skipped("no fetch has waited".into())) }
-            })
-        },
+        run: |context| begin_each(context, Producer::DEFAULT_TIMEOUT, require_wake_up).map(drop),
     },
     Check {
         name: "transaction-late-batch",
@@ -147,16 +137,16 @@ pub(super) const CHECKS: &[Check] = &[
         expected: "an abort, and INVALID_PRODUCER_EPOCH (47) or PRODUCER_FENCED (90) for each",
         harm: "Two instances of an application write the same results",
         repair: "\"Transactions\"",
-        run: |context| in_two_steps(context, Pause::Nothing, open, require_fencing),
+        run: |context| in_two_steps(context, None, open, require_fencing),
     },
     Check {
         name: "transaction-timeout",
         needs: &[ADD, END],
-        sent: "a transaction that stays open beyond its timeout of 3 s, and then its commit",
-        expected: "an abort once that time is over, and an error such as PRODUCER_FENCED (90)",
+        sent: "records and an offset in a transaction that outlasts its timeout of 3 s, and a commit",
+        expected: "an abort of both after that time, and an error such as PRODUCER_FENCED (90)",
         harm: "A producer that has crashed blocks consumers for ever",
         repair: "step 5: poll a shard at its `next_deadline`",
-        run: |context| in_two_steps(context, Pause::Timeout, open, require_timeout),
+        run: require_timeouts,
     },
     Check {
         name: "transaction-offsets",
@@ -165,7 +155,7 @@ pub(super) const CHECKS: &[Check] = &[
         expected: "UNSTABLE_OFFSET_COMMIT (88) with require_stable, and only committed offsets",
         harm: "An application processes records twice, or skips them",
         repair: "\"Transactions\": a marker for `__consumer_offsets` goes to the group shard",
-        run: |context| in_two_steps(context, Pause::Nothing, stage_first, require_staging),
+        run: |context| in_two_steps(context, None, stage_first, require_staging),
     },
     Check {
         name: "transaction-stale-offsets",
@@ -195,6 +185,23 @@ pub(super) const CHECKS: &[Check] = &[
         },
     },
     Check {
+        name: "transaction-rebalance",
+        needs: &[ADD, END, OFFSETS, Need::Api(ApiKey::JoinGroup, 0)],
+        sent: "AddOffsetsToTxn for a group between JoinGroup and SyncGroup",
+        expected: "success",
+        harm: "A producer fails fatally when its consumer's group rebalances",
+        repair: "\"Requests\"",
+        run: |context| {
+            let (group, topic) = (Group::new(context), Topic::new(context)?);
+            let mut producer = Producer::new(context, 1, Producer::DEFAULT_TIMEOUT)?;
+            let mut member = ClassicMember::new(&group, &topic);
+            member.state.withholds_sync = true;
+            context.retry(|| member.poll())?;
+            producer.add_offsets(&group).blamed()?;
+            producer.end(Abort)
+        },
+    },
+    Check {
         name: "transaction-restart-end",
         needs: &[ADD, END, Need::Restart],
         sent: "a commit directly before a restart, and then a commit of the id's next producer",
@@ -203,7 +210,7 @@ pub(super) const CHECKS: &[Check] = &[
         repair: "\"Restarts\", steps 2 and 4",
         run: |context| {
             let first = |log: &mut _, producer: &mut _| commit(producer, log, "first");
-            in_two_steps(context, Pause::Restart, first, |log, producer, ()| {
+            in_two_steps(context, Some(Command::Restart), first, |log, producer, ()| {
                 require_committed(log, "first")?;
                 commit(&mut producer.successor()?, log, "next")?;
                 require_committed(log, "first next")
@@ -217,7 +224,7 @@ pub(super) const CHECKS: &[Check] = &[
         expected: "each transaction to be as it was before",
         harm: "After a restart, consumers get records that are aborted or open",
         repair: "\"Restarts\", steps 1 and 2",
-        run: |context| in_two_steps(context, Pause::Restart, interleave, require_isolation),
+        run: |context| in_two_steps(context, Some(Command::Restart), interleave, require_isolation),
     },
     Check {
         name: "transaction-restart-fencing",
@@ -226,7 +233,7 @@ pub(super) const CHECKS: &[Check] = &[
         expected: "an abort, and INVALID_PRODUCER_EPOCH (47) or PRODUCER_FENCED (90) for each",
         harm: "After a restart, a transaction blocks consumers, or two instances write",
         repair: "\"Restarts\", step 2",
-        run: |context| in_two_steps(context, Pause::Restart, open, require_fencing),
+        run: |context| in_two_steps(context, Some(Command::Restart), open, require_fencing),
     },
     Check {
         name: "transaction-restart-offsets",
@@ -235,17 +242,9 @@ pub(super) const CHECKS: &[Check] = &[
         expected: "UNSTABLE_OFFSET_COMMIT (88) with require_stable, and then that offset",
         harm: "After a restart, an application processes records twice, or skips them",
         repair: "\"Restarts\", step 2",
-        run: |context| in_two_steps(context, Pause::Restart, stage_first, require_staging),
+        run: |context| in_two_steps(context, Some(Command::Restart), stage_first, require_staging),
     },
 ];
-
-/// What comes between the two steps of a scenario.
-#[derive(Clone, Copy, PartialEq)]
-enum Pause {
-    Nothing,
-    Timeout,
-    Restart,
-}
 
 /// Runs the scenario in each transaction version, on a transaction that has the record `open`.
 fn in_each_version<'a>(
@@ -253,43 +252,53 @@ fn in_each_version<'a>(
     scenario: impl Fn(&mut Log<'a>, &mut Producer<'a>) -> Result,
 ) -> Result {
     let run = |log: &mut _, it: &mut _| open(log, it).and_then(|_| scenario(log, it).blamed());
-    in_two_steps(context, Pause::Nothing, run, |_, _, ()| Ok(()))
+    begin_each(context, Producer::DEFAULT_TIMEOUT, run).map(drop)
 }
 
-/// Sets each transaction version up, and then checks each.
+/// Sets each transaction version up, runs the command, and then checks each.
 fn in_two_steps<'a, T>(
     context: &'a Context,
-    pause: Pause,
+    command: Option<Command>,
     set_up: impl Fn(&mut Log<'a>, &mut Producer<'a>) -> Result<T>,
     check: impl Fn(&mut Log<'a>, &mut Producer<'a>, T) -> Result,
 ) -> Result {
-    let timeout = Duration::from_secs(match pause {
-        Pause::Nothing => 60,
-        Pause::Timeout => 3,
-        Pause::Restart => 600,
+    let timeout = if command.is_some() { LONG_TIMEOUT } else { Producer::DEFAULT_TIMEOUT };
+    let begun = begin_each(context, timeout, set_up)?;
+    command.map_or(Ok(()), |it| context.run(it))?;
+    check_each(begun, check)
+}
+
+/// Runs the step with a new log and a new producer for each transaction version.
+fn begin_each<'a, T>(
+    context: &'a Context,
+    timeout: Duration,
+    step: impl Fn(&mut Log<'a>, &mut Producer<'a>) -> Result<T>,
+) -> Result<Vec<(Log<'a>, Producer<'a>, T)>> {
+    let versions = 1..=Producer::newest_version(context)?;
+    let new = versions.map(|it| Ok((Log::new(context)?, Producer::new(context, it, timeout)?)));
+    // No transaction's time runs while a topic is created.
+    let begun = new.collect::<Result<Vec<_>>>()?.into_iter().map(|(mut log, mut producer)| {
+        let value = step(&mut log, &mut producer).map_err(|it| in_version(&producer, it))?;
+        Ok((log, producer, value))
     });
-    let in_version = |version, mut error| {
-        if let Error::Mistake(came) | Error::Unexpected(came) = &mut error {
-            *came = format!("{came}, in transaction version {version}");
-        }
-        error
-    };
-    let mut begun = Vec::new();
-    for version in 1..=Producer::newest_version(context)? {
-        let (mut log, mut producer) =
-            (Log::new(context)?, Producer::new(context, version, timeout)?);
-        let value = set_up(&mut log, &mut producer).map_err(|it| in_version(version, it))?;
-        begun.push((log, producer, value));
-    }
-    if pause == Pause::Restart {
-        context.run(Command::Restart)?;
-    }
+    begun.collect()
+}
+
+fn check_each<'a, T>(
+    begun: Vec<(Log<'a>, Producer<'a>, T)>,
+    check: impl Fn(&mut Log<'a>, &mut Producer<'a>, T) -> Result,
+) -> Result {
     begun.into_iter().try_for_each(|(mut log, mut producer, value)| {
         log.find_again()?;
-        check(&mut log, &mut producer, value)
-            .blamed()
-            .map_err(|it| in_version(producer.version, it))
+        check(&mut log, &mut producer, value).blamed().map_err(|it| in_version(&producer, it))
     })
+}
+
+fn in_version(producer: &Producer<'_>, mut error: Error) -> Error {
+    if let Error::Mistake(came) | Error::Unexpected(came) = &mut error {
+        *came = format!("{came}, in transaction version {}", producer.version);
+    }
+    error
 }
 
 /// Begins a transaction, and returns a time before that.
@@ -394,12 +403,66 @@ fn require_fencing(log: &mut Log<'_>, former: &mut Producer<'_>, _: Instant) -> 
     }
 }
 
-fn require_timeout(log: &mut Log<'_>, producer: &mut Producer<'_>, start: Instant) -> Result {
-    require_committed(log, "")?;
+fn require_wake_up(log: &mut Log<'_>, producer: &mut Producer<'_>) -> Result {
+    let fetch = Fetch { max_wait: LONG_WAIT, ..log.fetch_from_end().at(true) };
+    let (mut connection, mut start) = (log.connect()?, Instant::now());
+    let mut pending = connection.send_fetch(&fetch)?;
+    connection.responds_within(ARRIVAL)?;
+    open(log, producer)?;
+    let mut has_waited = !connection.responds_within(ARRIVAL)?;
+    // The batch may end the wait, if the response is empty.
+    if !has_waited {
+        let fetched = connection.fetched(&pending, &fetch.listed)?.successful().blamed()?;
+        require(fetched.records(&log.partition).is_empty(), "the open transaction's record")?;
+        start = Instant::now();
+        pending = connection.send_fetch(&fetch)?;
+        has_waited = !connection.responds_within(ARRIVAL)?;
+    }
+    producer.end(Commit)?;
+    connection.fetched(&pending, &fetch.listed)?.successful().blamed()?;
+    require_before_timeout(start)?;
+    if has_waited { Ok(()) } else { Err(Error::Skipped("no fetch has waited".into())) }
+}
+
+fn require_timeouts(context: &Context) -> Result {
+    let mut begun = begin_each(context, SHORT_TIMEOUT, |log, producer| {
+        let (start, group) = (open(log, producer)?, Group::new(context));
+        // A broker may lack offsets in transactions, and other checks report their faults.
+        let stable = context.briefly(|| {
+            stage(producer, &group, &Committer::NO_MEMBER, log, 1)?;
+            group.stable_offset(&log.partition.topic)
+        });
+        Ok((start, matches!(stable, Ok(None)).then_some(group)))
+    })?;
     // A broker's timer may be a little early.
-    require(start.elapsed() + Duration::from_secs(1) > producer.timeout, "an early abort")?;
-    require_error("a commit", producer.end(Commit), ENDED)?;
-    producer.successor().map(drop)
+    let is_early = |start: Instant| start.elapsed() + Duration::from_secs(1) < SHORT_TIMEOUT;
+    // All versions go on side by side, since the wait for one abort would hide that another is early.
+    while begun.iter().any(|it| is_early(it.2.0)) {
+        for (log, producer, (start, _)) in begun.iter_mut().filter(|it| is_early(it.2.0)) {
+            if let Err(Error::Unexpected(came)) = producer.produce(log, "open")
+                && is_early(*start)
+            {
+                return Err(in_version(
+                    producer,
+                    Error::Mistake(format!("an early abort: {came}")),
+                ));
+            }
+        }
+        thread::sleep(SHORT_TIMEOUT / 8);
+    }
+    check_each(begun, |log, producer, (_, group)| {
+        require_committed(log, "")?;
+        group.map_or(Ok(()), |it| require_stable(&it, log, -1))?;
+        require_error("a commit", producer.end(Commit), ENDED)?;
+        producer.successor().map(drop)
+    })
+}
+
+/// Waits until the marker of an ended transaction has reached the group.
+fn require_stable(group: &Group<'_>, log: &Log<'_>, offset: i64) -> Result {
+    let unstable = || Error::Retriable("UNSTABLE_OFFSET_COMMIT (88) after the end".into());
+    let stable = || group.stable_offset(&log.partition.topic)?.ok_or_else(unstable);
+    require_offset(log.context().retry(stable)?, offset)
 }
 
 fn stage(
@@ -434,9 +497,7 @@ fn require_staging(log: &mut Log<'_>, producer: &mut Producer<'_>, group: Group<
         require(group.stable_offset(&topic)?.is_none(), "no error while an offset is staged")?;
         require_offset(group.offset(&topic)?, before)?;
         producer.end(outcome)?;
-        let unstable = || Error::Retriable("UNSTABLE_OFFSET_COMMIT (88) after EndTxn".into());
-        let offset = log.context().retry(|| group.stable_offset(&topic)?.ok_or_else(unstable))?;
-        require_offset(offset, after)?;
+        require_stable(&group, log, after)?;
     }
     let is_whole = group.committed(&topic, 1)? == Some(vec![(3, 0, "state".into())]);
     require(is_whole, "an offset without its leader epoch or its metadata")

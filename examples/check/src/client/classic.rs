@@ -12,7 +12,7 @@ use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
-    ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupId, HeartbeatRequest,
+    ApiKey, ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupId, HeartbeatRequest,
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest, SyncGroupResponse,
 };
 use kafka_protocol::protocol::{Encodable, StrBytes};
@@ -48,6 +48,10 @@ pub(crate) struct State {
     pub(crate) preferred: Option<&'static str>,
     /// A broker's config may keep classic members out of a group of KIP-848.
     pub(crate) is_in_mixed_group: bool,
+    /// Whether to join in the broker's oldest version, and not its newest.
+    pub(crate) is_oldest: bool,
+    /// Whether its polls succeed before `SyncGroup`, which leaves the rebalance unfinished.
+    pub(crate) withholds_sync: bool,
     phase: Phase,
     pub(crate) committer: Committer,
     /// It has members only if this one is the leader.
@@ -71,6 +75,8 @@ impl<'a> ClassicMember<'a> {
             rebalance_timeout: REBALANCE_TIMEOUT,
             preferred: None,
             is_in_mixed_group: false,
+            is_oldest: false,
+            withholds_sync: false,
             phase: Phase::Unjoined,
             committer: Committer::NO_MEMBER,
             joined: JoinGroupResponse::default(),
@@ -118,6 +124,11 @@ impl<'a> ClassicMember<'a> {
     pub(crate) fn heartbeat(&mut self) -> Result {
         self.client.retry(|connection| success("Heartbeat", self.state.heartbeat(connection)?))
     }
+
+    /// Sends `LeaveGroup` once, on a new connection, since its own may wait for a response.
+    pub(crate) fn leave(&self) -> Result {
+        self.state.leave(&mut self.client.connect()?)
+    }
 }
 
 /// What keeps a member from being stable, if anything.
@@ -154,7 +165,8 @@ impl State {
         let is_ready = || connection.responds_within(Duration::from_millis(20));
         let (api, code) = match &self.phase {
             Phase::Unjoined => {
-                let version = connection.highest::<JoinGroupRequest>()?;
+                let versions = connection.versions.common(ApiKey::JoinGroup, 0..=i16::MAX)?;
+                let version = if self.is_oldest { *versions.start() } else { *versions.end() };
                 self.phase = Phase::Joining(connection.send(version, &self.join_request()?)?);
                 return self.step(connection);
             }
@@ -166,11 +178,12 @@ impl State {
             }
             Phase::Joining(pending) => {
                 let response = connection.receive(pending)?;
-                if response.error_code == 0 {
+                if response.error_code == 0 && self.withholds_sync {
+                    self.committer.member_id = response.member_id;
+                } else if response.error_code == 0 {
                     self.sync(connection, response)?;
                     return self.step(connection);
-                }
-                if response.error_code == MemberIdRequired.code() {
+                } else if response.error_code == MemberIdRequired.code() {
                     self.committer.member_id = response.member_id;
                 }
                 ("JoinGroup", response.error_code)
@@ -265,9 +278,9 @@ impl State {
 
 impl Drop for ClassicMember<'_> {
     fn drop(&mut self) {
-        // Only an empty group can be deleted. The member's connection may wait for a response.
+        // Only an empty group can be deleted.
         if !self.state.committer.member_id.is_empty() {
-            _ = self.client.context.briefly(|| self.state.leave(&mut self.client.connect()?));
+            _ = self.client.context.briefly(|| self.leave());
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::connection::{MAX_RESPONSE_BYTES, Pending};
 use super::{Connection, Log, Partition, TIMEOUT_MS, other_partitions, topic_name};
-use crate::error::{Error, Result, success};
+use crate::error::{Error, Result, require, success};
 use bytes::{Buf, Bytes};
 use flate2::read::MultiGzDecoder;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
@@ -24,6 +24,9 @@ const INITIAL_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
 /// The key of a marker that aborts: the version 0, and the type 0.
 const ABORT_KEY: [u8; 4] = [0; 4];
+/// The errors of a partition after which both Java's consumer and librdkafka fetch again. Only Java's
+/// knows `INCONSISTENT_TOPIC_ID` (103), but Kafka sends it.
+const RETRIED: [i16; 9] = [3, 6, 9, 56, 74, 75, 78, 100, 103];
 
 #[derive(Clone)]
 pub(crate) struct Fetch {
@@ -142,6 +145,27 @@ pub(crate) struct Part {
 }
 
 impl Part {
+    /// Fails if clients cannot use its markers, or its list of aborted transactions, at this level.
+    pub(super) fn require_usable(&self, is_read_committed: bool) -> Result {
+        let has_list = !self.aborted_transactions.is_empty();
+        let mut keys = self.control_records.iter().flat_map(|it| &it.control_key);
+        let ends_in_abort = |record: &Record| {
+            let mut later = self.control_records.iter().filter(|it| it.offset > record.offset);
+            let end = later.find(|it| record.transaction == Some(it.fields.producer_id));
+            end.is_some_and(|it| it.control_key.as_deref() == Some(&ABORT_KEY))
+        };
+        if !is_read_committed {
+            // librdkafka logs an error for it, or cannot parse the response.
+            return require(!has_list, "a list of aborted transactions with read_uncommitted");
+        }
+        // Most checks of transactions meet this fault, so it is reported once.
+        if !has_list && self.records.iter().any(ends_in_abort) {
+            let came = "aborted records with read_committed, and no list of aborted transactions";
+            return Err(Error::Undecodable(came.into()));
+        }
+        require(keys.all(|it| it.len() == 4), "a marker whose key is not four bytes")
+    }
+
     /// An aborted transaction lasts from its first offset to its producer's next marker that aborts.
     pub(super) fn is_aborted(&self, record: &Record) -> bool {
         self.aborted_transactions.iter().any(|aborted| {
@@ -162,6 +186,7 @@ pub(crate) struct Fetched {
     pub(crate) error_code: i16,
     session_id: i32,
     parts: Vec<Part>,
+    has_null: bool,
 }
 
 impl Fetched {
@@ -177,10 +202,23 @@ impl Fetched {
         self.records(partition).iter().any(|it| it.offset == offset)
     }
 
+    /// Fails for null records without an error. Kafka up to 3.9 has them only beside some errors.
+    pub(crate) fn without_null(self) -> Result<Self> {
+        let came = "null for the records of a fetch, which librdkafka cannot parse";
+        if self.has_null { Err(Error::Undecodable(came.into())) } else { Ok(self) }
+    }
+
     /// Fails if the response or one of its partitions has an error.
     pub(crate) fn successful(self) -> Result<Self> {
         success("Fetch", self.error_code)?;
-        self.parts.iter().try_for_each(|it| success("Fetch", it.error_code))?;
+        for &Part { error_code, .. } in &self.parts {
+            success("Fetch", error_code).map_err(|error| match error {
+                Error::Retriable(came) if !RETRIED.contains(&error_code) => {
+                    Error::Unexpected(format!("{came}, on which Java's consumer throws"))
+                }
+                other => other,
+            })?;
+        }
         Ok(self)
     }
 }
@@ -204,13 +242,14 @@ impl Connection<'_> {
         listed: &[(Partition, i64)],
     ) -> Result<Fetched> {
         let response = self.receive(pending)?;
-        let mut parts = Vec::new();
+        let (mut parts, mut has_null) = (Vec::new(), false);
         let room = Cell::new(MAX_RESPONSE_BYTES);
         for topic in response.responses {
             for partition in topic.partitions {
                 let mut named =
                     listed.iter().filter(|it| it.0.topic.is(&topic.topic, topic.topic_id));
                 let asked = named.find(|it| it.0.index == partition.partition_index);
+                has_null |= partition.records.is_none() && partition.error_code == 0;
                 let decoded =
                     decode_records(partition.records.unwrap_or_default(), &room)?.into_iter();
                 let (control_records, records) = decoded.partition(|it| it.control_key.is_some());
@@ -227,7 +266,12 @@ impl Connection<'_> {
                 });
             }
         }
-        Ok(Fetched { error_code: response.error_code, session_id: response.session_id, parts })
+        Ok(Fetched {
+            error_code: response.error_code,
+            session_id: response.session_id,
+            parts,
+            has_null,
+        })
     }
 
     /// Sends `ListOffsets` for the partitions of the fetch, whose positions count as times.

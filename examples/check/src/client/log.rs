@@ -10,6 +10,7 @@ use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
 use std::collections::HashSet;
+use uuid::Uuid;
 
 /// The start of the values that a `Log` writes for itself, and leaves out of its records.
 const OWN_VALUE: &str = "mark";
@@ -56,13 +57,33 @@ impl<'a> Log<'a> {
     /// Writes and reads one record for the whole run. If that fails, each check that needs records
     /// has the same failed set-up, which is reported once.
     pub(crate) fn require_records(context: &'a Context) -> Result {
-        let problem = context.first_record.get_or_init(|| {
+        let first = &context.first_record;
+        let problem = first.problem.get_or_init(|| {
             let log = Topic::new(context).and_then(|it| Self::open(context, it.partition(0)));
+            let read = log.and_then(|mut log| {
+                first.place.get_or_init(|| (log.partition.topic.name.clone(), log.start));
+                log.read()
+            });
             // Each check finds out for itself whether it applies, and whether it has time.
-            let error = log.and_then(|mut log| log.read()).err().filter(Error::is_failure)?;
+            let error = read.err().filter(Error::is_failure)?;
             Some(format!("{error}, when it wrote and read a first record"))
         });
-        problem.clone().map_or(Ok(()), |came| Err(Error::Unexpected(came)))
+        let mut problems =
+            problem.iter().chain(first.problem_after_restart.get().into_iter().flatten());
+        problems.next().map_or(Ok(()), |came| Err(Error::Unexpected(came.clone())))
+    }
+
+    /// Writes to the log of the run's first record again, and reads it.
+    fn require_records_after_restart(context: &'a Context) -> Result {
+        context.first_record.problem_after_restart.get_or_init(|| {
+            let (name, start) = context.first_record.place.get()?.clone();
+            let topic = Topic { name, id: Uuid::nil() }.find_again(context);
+            let log = topic.and_then(|it| Self::open(context, it.partition(0)));
+            let error =
+                log.and_then(|it| Self { start, ..it }.read()).err().filter(Error::is_failure)?;
+            Some(format!("{error}, when it wrote and read a log after a restart"))
+        });
+        Self::require_records(context)
     }
 
     fn open(context: &'a Context, partition: Partition) -> Result<Self> {
@@ -92,6 +113,9 @@ impl<'a> Log<'a> {
     /// Follows a restart, after which the topic may have another id. Checks of groups look at that.
     pub(crate) fn find_again(&mut self) -> Result {
         self.partition.topic = self.partition.topic.find_again(self.context())?;
+        if self.context().has_restarted.get() {
+            Self::require_records_after_restart(self.context())?;
+        }
         Ok(())
     }
 
@@ -164,10 +188,7 @@ impl<'a> Log<'a> {
                 }
                 let fetched = self.client.retry(|it| it.fetch(&fetch)?.successful())?;
                 let Some(part) = fetched.part(&self.partition) else { return Ok(false) };
-                let mut keys = part.control_records.iter().flat_map(|it| &it.control_key);
-                if is_read_committed && keys.any(|it| it.len() != 4) {
-                    return Err(Error::Unexpected("a marker whose key is not four bytes".into()));
-                }
+                part.require_usable(is_read_committed).map_err(Error::in_set_up)?;
                 has_control |= !part.control_records.is_empty();
                 // A response begins with a whole batch, which may have earlier records.
                 let new = part.records.iter().filter(|it| it.offset >= offset);

@@ -66,7 +66,8 @@ impl Producer {
     }
 
     pub(crate) fn batch_at(self, sequence: i32) -> Batch {
-        let values = [sequence, sequence + 1].map(|it| format!("{}{it}", self.name));
+        let values =
+            [sequence, sequence.wrapping_add(1) & i32::MAX].map(|it| format!("{}{it}", self.name));
         Batch::new(values.into(), Some((self, sequence)))
     }
 }
@@ -151,7 +152,7 @@ impl Batch {
                 producer_epoch,
                 timestamp_type: TimestampType::Creation,
                 offset: delta.into(),
-                sequence: sequence + delta,
+                sequence: sequence.wrapping_add(delta),
                 timestamp: self.timestamp,
                 // A broker may compact its topics by default, and then refuses a record without a key.
                 key: Some(value.clone().into()),

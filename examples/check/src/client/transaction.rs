@@ -36,6 +36,9 @@ pub(crate) struct TransactionalProducer<'a> {
 }
 
 impl<'a> TransactionalProducer<'a> {
+    /// The `transaction.timeout.ms` of Kafka's clients.
+    pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+
     /// The transaction version that Java's client would use. librdkafka always uses 1.
     pub(crate) fn newest_version(context: &Context) -> Result<i16> {
         let listed = context.retry(|| Connection::open(context, &context.address))?.versions.0;
@@ -83,7 +86,10 @@ impl<'a> TransactionalProducer<'a> {
                 it.send(it.version::<InitProducerIdRequest>(versions.clone())?, &request)?;
             it.id_and_epoch(&pending)
         });
-        if assigned.as_ref().is_err_and(|it| it.is(InvalidTransactionTimeout)) {
+        // A broker's config may rule out a timeout that a check has chosen, but not the usual one.
+        if self.timeout != Self::DEFAULT_TIMEOUT
+            && assigned.as_ref().is_err_and(|it| it.is(InvalidTransactionTimeout))
+        {
             return Err(Error::Skipped(format!(
                 "the broker refuses {:?} as timeout",
                 self.timeout

@@ -58,11 +58,11 @@ impl Hook {
         Self { key: Some(NO_ACKS), ..self }
     }
 
-    /// One mistake that shows in two APIs.
+    /// One mistake that shows in several APIs.
     pub(crate) fn and(self, other: Self) -> Self {
         Self::on_frames(None, move |call, frame| {
             let key = Some((&frame[..2]).get_i16());
-            match [&self, &other].into_iter().find(|hook| hook.key == key) {
+            match [&other, &self].into_iter().find(|hook| hook.key.is_none() || hook.key == key) {
                 Some(hook) => (hook.handler)(call, frame),
                 None => call.forward_frame(&frame),
             }

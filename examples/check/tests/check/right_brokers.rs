@@ -37,6 +37,8 @@ fn oldest_versions() -> Hook {
         ApiKey::Produce => Some(3),
         ApiKey::Fetch => Some(7),
         ApiKey::Metadata => Some(4),
+        // Its assignments need the topic ids of a later `Metadata`.
+        ApiKey::ConsumerGroupHeartbeat => None,
         _ => Some(oldest),
     })
 }

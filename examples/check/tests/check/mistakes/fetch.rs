@@ -46,7 +46,11 @@ fn positions() -> Vec<Case> {
     let produced_start = Hook::after(|_, _: &ProduceRequest, response| {
         response.responses[0].partition_responses[0].log_start_offset += 1;
     });
+    let any_epoch = Hook::before(|_, it: &mut FetchRequest| {
+        it.topics[0].partitions[0].current_leader_epoch = -1;
+    });
     vec![
+        ("fetch-leader-epoch", any_epoch, "no error"),
         ("fetch-inside-batch", skips_batch, "without the record at offset 2"),
         ("fetch-log-start", stale_start, "the log start offset 0 in place of 1"),
         ("fetch-log-start", produced_start, "the log start offset of Produce 2 in place of 1"),
@@ -100,7 +104,14 @@ fn waits_and_sessions() -> Vec<Case> {
     let no_new_errors = keeps(|request, it| request.session_epoch <= 0 || it.error_code == 0);
     let no_full_response = keeps(|request, _| request.session_id == 0 || request.session_epoch > 0);
     let only_records = keeps(|request, it| request.session_epoch <= 0 || has_records(it));
+    let long_wait =
+        || Hook::before(|_, it: &mut FetchRequest| it.max_wait_ms = it.max_wait_ms.max(6000));
+    let times_out = || each_part(|it| it.error_code = if has_records(it) { 0 } else { 7 });
     vec![
+        ("fetch-max-wait", long_wait(), "in place of 500ms"),
+        ("fetch-session-waits", long_wait(), "in place of 500ms"),
+        ("fetch-max-wait", times_out(), "on which Java's consumer throws"),
+        ("fetch-missing-partition", times_out(), "on which Java's consumer throws"),
         ("fetch-oldest-version", old_versions, "responses without the record"),
         ("fetch-large-batch", strict_limits, "responses without the record"),
         ("fetch-byte-limits", no_total_limit, "both partitions despite max_bytes"),
@@ -142,7 +153,7 @@ fn keeps(condition: fn(&FetchRequest, &PartitionData) -> bool) -> Hook {
     Hook::after(move |_, request, response| retain(response, |it| condition(request, it)))
 }
 
-fn each_part(change: fn(&mut PartitionData)) -> Hook {
+pub(super) fn each_part(change: fn(&mut PartitionData)) -> Hook {
     Hook::after(move |_, _: &FetchRequest, response| {
         let parts = response.responses.iter_mut().flat_map(|it| &mut it.partitions);
         parts.for_each(change);

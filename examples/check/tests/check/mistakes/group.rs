@@ -9,9 +9,10 @@ use kafka_coordination::wire::kafka_protocol::messages::offset_commit_response::
 };
 use kafka_coordination::wire::kafka_protocol::messages::offset_fetch_response::OffsetFetchResponsePartitions;
 use kafka_coordination::wire::kafka_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, HeartbeatRequest, HeartbeatResponse,
-    IncrementalAlterConfigsRequest, JoinGroupRequest, MetadataRequest, OffsetCommitRequest,
-    OffsetCommitResponse, OffsetFetchRequest, SyncGroupRequest,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, HeartbeatRequest,
+    HeartbeatResponse, IncrementalAlterConfigsRequest, JoinGroupRequest, LeaveGroupRequest,
+    LeaveGroupResponse, MetadataRequest, OffsetCommitRequest, OffsetCommitResponse,
+    OffsetFetchRequest, SyncGroupRequest,
 };
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -47,7 +48,16 @@ fn of_members() -> Vec<Case> {
             member.metadata = request.protocols.last().unwrap().metadata.clone();
         }
     });
+    let ignores_leave = Hook::on(|_, _: LeaveGroupRequest| Some(LeaveGroupResponse::default()));
+    // Version 0 has no rebalance timeout.
+    let waits_for_nobody = Hook::on(|call, request: JoinGroupRequest| match call.version {
+        0 => call.forward_as(1, &request.with_rebalance_timeout_ms(1)),
+        _ => call.forward(&request),
+    });
     vec![
+        ("group-leave", ignores_leave, "a group of 2 members"),
+        // Members are removed again and again, so what comes last depends on the timing.
+        ("group-oldest-version", waits_for_nobody, ""),
         ("group-join", no_timer, "no response to JoinGroup"),
         ("group-silent-member", joins(|it| it.session_timeout_ms = 300_000), "for 30 s"),
         ("group-busy-member", joins(|it| it.rebalance_timeout_ms = 300_000), "for 30 s"),
@@ -85,7 +95,12 @@ fn of_assignments() -> Vec<Case> {
     let ignores_configs = Hook::after(|_, _: &IncrementalAlterConfigsRequest, response| {
         response.responses[0].error_code = 0;
     });
+    let ignores_leave = Hook::on(|call, request: ConsumerGroupHeartbeatRequest| {
+        let left = ConsumerGroupHeartbeatResponse::default().with_member_epoch(-1);
+        if request.member_epoch == -1 { Some(left) } else { call.forward(&request) }
+    });
     vec![
+        ("group-consumer-leave", ignores_leave, unassigned),
         ("group-new-topic", assigns_at_most(0), unassigned),
         ("group-new-partition", assigns_at_most(1), unassigned),
         ("group-pattern-new-topic", assigns_at_most(1), unassigned),

@@ -8,6 +8,8 @@ mod transaction;
 use crate::commands::run_with_commands;
 use crate::proxy::{Hook, Proxy};
 use crate::{listed_names, side_by_side};
+use kafka_coordination::wire::bytes::Bytes;
+use kafka_coordination::wire::kafka_protocol::messages::FetchRequest;
 use std::thread;
 use std::time::Duration;
 
@@ -42,5 +44,28 @@ fn each_mistake_fails_its_check() {
         }
         assert!(rest.ends_with(".\n0 passed, 1 failed, 0 skipped\n"), "{run:#?}");
         assert_eq!(run.status, Some(1));
+    });
+}
+
+#[test]
+fn a_fault_that_many_checks_meet_gives_one_failure() {
+    let null_records = fetch::each_part(|it| _ = it.records.take_if(|it| it.is_empty()));
+    let no_list = fetch::each_part(|it| it.aborted_transactions = None);
+    let unreadable = Hook::after(|call, _: &FetchRequest, response| {
+        if call.restarts() > 0 {
+            response.responses[0].partitions[0].records = Some(Bytes::new());
+        }
+    });
+    let restarts = ["producer-restart", "transaction-restart", "fetch-log-start"];
+    let cases: [(Hook, &[&str], &str); 3] = [
+        (null_records, &["fetch-max-wait", "fetch-high-watermark"], "null for the records"),
+        (no_list, &["transaction"], "no list of aborted transactions"),
+        (unreadable, &restarts, "when it wrote and read a log after a restart"),
+    ];
+    side_by_side(cases, |(hook, checks, came)| {
+        let only: Vec<&str> = checks.iter().flat_map(|check| ["--only", check]).collect();
+        let run = run_with_commands(&Proxy::start([hook]), &only);
+        assert_eq!((run.names("FAIL").len(), run.status), (1, Some(1)), "{run:#?}");
+        assert!(run.output.contains(came) && !run.output.contains("no time left"), "{run:#?}");
     });
 }

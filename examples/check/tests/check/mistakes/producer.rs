@@ -70,7 +70,11 @@ fn ordinary_requests() -> Vec<Case> {
     let from_zero = refuses(ErrorCode::OutOfOrderSequenceNumber, |it| it.sequence == 7);
     let no_new_epoch = refuses(ErrorCode::InvalidProducerEpoch, |it| it.producer_epoch == 1);
     let takes_for_duplicate = refuses(ErrorCode::DuplicateSequenceNumber, |it| it.sequence == 4);
+    let no_wrap =
+        |is_refused: fn(&Record) -> bool| refuses(ErrorCode::OutOfOrderSequenceNumber, is_refused);
     vec![
+        ("producer-sequence-wrap", no_wrap(|it| it.sequence == 0), "the sequence number 0"),
+        ("producer-sequence-wrap", no_wrap(|it| it.sequence == 1), "the sequence number 1"),
         ("producer-record-count", builds_new_batches().and(gap), "a log with a gap"),
         ("producer-control-batch", builds_new_batches().and(control), "a log with a control batch"),
         ("producer-damaged-batch", forgets_damage(), "without the first before it"),

@@ -6,32 +6,74 @@ use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::bytes::BytesMut;
 use kafka_coordination::wire::kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_coordination::wire::kafka_protocol::messages::{
-    AddOffsetsToTxnRequest, EndTxnRequest, FetchRequest, InitProducerIdRequest, ListOffsetsRequest,
-    OffsetFetchRequest, ProduceRequest, TxnOffsetCommitRequest,
+    AddOffsetsToTxnRequest, EndTxnRequest, FetchRequest, InitProducerIdRequest, JoinGroupRequest,
+    ListOffsetsRequest, OffsetFetchRequest, ProduceRequest, SyncGroupRequest,
+    TxnOffsetCommitRequest,
 };
 use kafka_coordination::wire::kafka_protocol::records::{
     Compression, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions,
 };
 use std::collections::HashSet;
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 pub(super) fn cases() -> Vec<Case> {
+    [of_timers_and_waits(), of_requests()].into_iter().flatten().collect()
+}
+
+fn of_timers_and_waits() -> Vec<Case> {
+    let is_second = AtomicBool::new(false);
+    let second_is_early = Hook::before(move |_, request: &mut InitProducerIdRequest| {
+        if is_second.swap(true, Ordering::SeqCst) {
+            request.transaction_timeout_ms = 700;
+        }
+    });
+    let stays_unstable = Hook::after(|_, _: &OffsetFetchRequest, response| {
+        let partition = &mut response.groups[0].topics[0].partitions[0];
+        partition.error_code = ErrorCode::UnstableOffsetCommit.code();
+    });
+    let refuses_timeout = Hook::after(|_, _: &InitProducerIdRequest, response| {
+        response.error_code = ErrorCode::InvalidTransactionTimeout.code();
+    });
+    let wakes_uncommitted = Hook::before(|_, it: &mut FetchRequest| it.isolation_level = 0);
+    let always_lists = Hook::on(|call, request: FetchRequest| {
+        let mut response = call.forward(&request)?;
+        let mut other = call.forward(&request.with_isolation_level(1).with_max_wait_ms(0))?;
+        response.responses[0].partitions[0].aborted_transactions =
+            other.responses[0].partitions[0].aborted_transactions.take();
+        Some(response)
+    });
+    vec![
+        ("transaction-timeout", stays_unstable, "UNSTABLE_OFFSET_COMMIT (88) after the end"),
+        ("transaction-timeout", second_is_early, "in transaction version 2"),
+        ("transaction-series", refuses_timeout, "INVALID_TRANSACTION_TIMEOUT (50)"),
+        ("transaction-wake-up", wakes_uncommitted, "the open transaction's record"),
+        ("transaction-isolation", always_lists, "with read_uncommitted"),
+        ("transaction-rebalance", refuses_before_sync(), "REBALANCE_IN_PROGRESS (27)"),
+    ]
+}
+
+fn of_requests() -> Vec<Case> {
     let refuses_all = Hook::after(|_, _: &InitProducerIdRequest, response| {
         response.error_code = ErrorCode::InvalidRequest.code();
     });
     let old_epoch = Hook::after(|_, _: &EndTxnRequest, it| it.producer_id = (-1).into());
     let first_partition_only = fetches(|_, _, partition| {
-        partition.aborted_transactions.take_if(|_| partition.partition_index > 0);
+        if partition.partition_index > 0 {
+            list_other_producers(partition);
+        }
     });
-    let no_list = fetches(|_, _, it| it.aborted_transactions = None);
+    let wrong_list = fetches(|_, _, it| list_other_producers(it));
     let no_stable_offset = fetches(|_, _, it| it.last_stable_offset = it.high_watermark);
     let begun_earlier = fetches(|_, offset, partition| {
-        let aborted = partition.aborted_transactions.get_or_insert_default();
-        aborted.retain(|it| it.first_offset >= offset);
+        let aborted = partition.aborted_transactions.iter_mut().flatten();
+        aborted.filter(|it| it.first_offset < offset).for_each(|it| it.first_offset = i64::MAX);
     });
     let lists_the_end = Hook::before(|_, it: &mut ListOffsetsRequest| it.isolation_level = 0);
     let list_not_stored = fetches(|call, _, partition| {
-        partition.aborted_transactions.take_if(|_| call.restarts() > 0);
+        if call.restarts() > 0 {
+            list_other_producers(partition);
+        }
     });
     let unknown_after_restart = Hook::after(|call, _: &InitProducerIdRequest, response| {
         if call.restarts() > 0 {
@@ -67,7 +109,6 @@ pub(super) fn cases() -> Vec<Case> {
         })
     };
     vec![
-        // It takes the longest, so it begins first.
         ("transaction-timeout", no_timeout, "for 30 s"),
         ("transaction-series", refuses_all, "INVALID_REQUEST (42)"),
         ("transaction-series", old_epoch, "in transaction version 2"),
@@ -75,7 +116,7 @@ pub(super) fn cases() -> Vec<Case> {
         ("transaction-partitions", first_partition_only, "in place of [committed]"),
         ("transaction-retries", ends_once(), "INVALID_TXN_STATE (48)"),
         ("transaction-restart-end", unknown_after_restart, "INVALID_TXN_STATE (48)"),
-        ("transaction-isolation", no_list, "aborted1"),
+        ("transaction-isolation", wrong_list, "aborted1"),
         ("transaction-isolation", begun_earlier, "aborted2"),
         ("transaction-isolation", no_stable_offset, "from Fetch"),
         ("transaction-isolation", lists_the_end, "from ListOffsets"),
@@ -100,6 +141,25 @@ fn fetches(change: fn(&Call<'_>, i64, &mut PartitionData)) -> Hook {
         let offset = request.topics[0].partitions[0].fetch_offset;
         change(call, offset, &mut response.responses[0].partitions[0]);
     })
+}
+
+fn list_other_producers(partition: &mut PartitionData) {
+    partition.aborted_transactions.iter_mut().flatten().for_each(|it| it.producer_id.0 += 1000);
+}
+
+/// Refuses `AddOffsetsToTxn` between a successful `JoinGroup` and `SyncGroup`.
+fn refuses_before_sync() -> Hook {
+    let has_joined = Arc::new(AtomicBool::new(false));
+    let [joins, syncs] = [(); 2].map(|()| Arc::clone(&has_joined));
+    Hook::after(move |_, _: &JoinGroupRequest, it| {
+        joins.store(it.error_code == 0, Ordering::SeqCst);
+    })
+    .and(Hook::before(move |_, _: &mut SyncGroupRequest| syncs.store(false, Ordering::SeqCst)))
+    .and(Hook::after(move |_, _: &AddOffsetsToTxnRequest, response| {
+        if has_joined.load(Ordering::SeqCst) {
+            response.error_code = ErrorCode::RebalanceInProgress.code();
+        }
+    }))
 }
 
 /// The key of a marker lacks its version.
