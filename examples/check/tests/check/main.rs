@@ -18,6 +18,7 @@ mod mistakes;
 mod proxy;
 mod report;
 mod right_brokers;
+mod sweep;
 
 use std::process::{Command, Output};
 use std::thread;

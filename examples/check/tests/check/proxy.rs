@@ -9,6 +9,7 @@ use kafka_coordination::wire::kafka_protocol::protocol::{
 };
 use kafka_coordination_test_broker::TestBroker;
 use std::io::{Read, Write};
+use std::mem;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver};
@@ -67,6 +68,15 @@ impl Hook {
                 None => call.forward_frame(&frame),
             }
         })
+    }
+
+    /// Handles a request of its API, and forwards any other.
+    pub(crate) fn serve(&self, call: &mut Call<'_>, frame: Bytes) -> Option<Bytes> {
+        if self.key == Some((&frame[..2]).get_i16()) {
+            (self.handler)(call, frame)
+        } else {
+            call.forward_frame(&frame)
+        }
     }
 
     pub(crate) fn before<R: Request>(
@@ -170,7 +180,9 @@ impl Proxy {
             for client in listener.incoming() {
                 let shared = Arc::clone(&shared);
                 let serve = move || serve(client.unwrap(), behind, &shared.0, &shared.1);
-                _ = sender.send(thread::spawn(serve));
+                if sender.send(thread::spawn(serve)).is_err() {
+                    return;
+                }
             }
         });
         Self {
@@ -186,8 +198,12 @@ impl Proxy {
 impl Drop for Proxy {
     /// A hook that panics only closes its connection, which the program may take for the mistake.
     fn drop(&mut self) {
-        let ended = self.connections.get_mut().unwrap().try_iter().filter(JoinHandle::is_finished);
+        let connections = mem::replace(self.connections.get_mut().unwrap(), mpsc::channel().1);
+        let ended = connections.try_iter().filter(JoinHandle::is_finished);
         let panics = ended.filter_map(|connection| connection.join().err()).count();
+        // Without this receiver, the listener ends at its next connection.
+        drop(connections);
+        _ = TcpStream::connect(&self.address);
         assert!(panics == 0 || thread::panicking(), "a hook has panicked");
     }
 }
