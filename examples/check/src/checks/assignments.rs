@@ -23,7 +23,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a join with ConsumerGroupHeartbeat, which the broker has accepted, and Metadata",
         expected: "the topic's id, by which an assignment names it",
         harm: "A consumer with group.protocol=consumer reads nothing, and reports no error",
-        repair: "step 5",
+        repair: "step 4, and \"What the rest of your broker provides\"",
         run: |context| {
             let (group, topic) = (Group::new(context), Topic::new(context)?);
             ConsumerMember::join(&group, &Subscription::Topic(&topic.name))?;
@@ -36,7 +36,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "heartbeats with null for what has not changed, also after a new subscription",
         expected: "the member to own its partition until it reports having given it up",
         harm: "Java's consumers lose their partitions, or two of them read the same records",
-        repair: "step 3",
+        repair: "step 1",
         run: |context| {
             let (group, topic) = (Group::new(context), Topic::new(context)?.with_id()?);
             let (other, partition) = (Topic::new(context)?, topic.partition(0));
@@ -58,7 +58,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "heartbeats with null for a pattern that has not changed",
         expected: "the member to keep its partition",
         harm: "Java's consumers with a pattern lose their partitions",
-        repair: "step 3",
+        repair: "step 1",
         run: |context| {
             let (group, topic) = (Group::new(context), Topic::new(context)?.with_id()?);
             let mut member = ConsumerMember::join(&group, &Subscription::Pattern(&topic.name))?;
@@ -86,7 +86,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a subscription to a missing topic, and then that topic's creation",
         expected: "its partition to be assigned",
         harm: "A topic that is created after its consumers is never read",
-        repair: "step 5",
+        repair: "step 4",
         run: |context| {
             let (group, missing) = (Group::new(context), Topic::missing(context));
             let mut member = ConsumerMember::join(&group, &Subscription::Topic(&missing.name))?;
@@ -100,7 +100,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "CreatePartitions for a topic that a member subscribes to",
         expected: "the new partition to be assigned",
         harm: "New partitions are never read",
-        repair: "step 5",
+        repair: "step 4",
         run: |context| {
             let (group, topic) = (Group::new(context), Topic::new(context)?.with_id()?);
             let mut member = ConsumerMember::join(&group, &Subscription::Topic(&topic.name))?;
@@ -114,7 +114,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a subscription to a pattern that matches one topic, and the start of another",
         expected: "only the first topic to be assigned",
         harm: "A consumer with a pattern gets no topics, or foreign ones",
-        repair: "step 6",
+        repair: "step 1: `compile`",
         run: |context| {
             let group = Group::new(context);
             let name = context.new_name();
@@ -131,7 +131,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a subscription to a pattern, and then the creation of a topic that matches it",
         expected: "that topic to be assigned",
         harm: "A consumer with a pattern misses new topics",
-        repair: "steps 5 and 6",
+        repair: "steps 1 and 4",
         run: |context| assign_new_match(context, || Ok(())),
     },
     Check {
@@ -140,8 +140,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a subscription to a pattern, and after a restart a topic that matches it",
         expected: "that topic to be assigned",
         harm: "After a restart, a consumer with a pattern misses new topics",
-        repair: "steps 3 and 5: if group-pattern-new-topic passes, pass the wall clock, \
-                 and an offset that rises across restarts",
+        repair: "steps 1 and 4: if group-pattern-new-topic passes, pass a true wall clock",
         run: |context| assign_new_match(context, || context.run(Command::Restart)),
     },
     Check {
@@ -150,7 +149,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a consumer.heartbeat.interval.ms for one group, which the broker has accepted",
         expected: "that interval in the responses to its heartbeats",
         harm: "The group keeps the broker's config",
-        repair: "step 3, and `configure` in the table of mistakes",
+        repair: "step 1: call `configure`",
         run: |context| {
             let (group, missing) = (Group::new(context), Topic::missing(context));
             let mut member = ConsumerMember::join(&group, &Subscription::Topic(&missing.name))?;

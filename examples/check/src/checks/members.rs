@@ -20,7 +20,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "the joins of two members, which ask different brokers for their coordinator",
         expected: "one generation with both subscriptions, the common assignor, and each assignment",
         harm: "Consumers wait for ever, or two of them read the same records",
-        repair: "steps 2 to 4, and \"One coordinator for each group\"",
+        repair: "steps 1 and 2, and \"One coordinator for each group\"",
         run: |context| {
             let (group, topic) = (Group::new(context), Topic::new(context)?);
             let brokers = client::brokers(context)?;
@@ -69,7 +69,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "no more heartbeats of one of two members, whose session timeout is 6 s",
         expected: "a rebalance without it after that time, and then an error for its heartbeat",
         harm: "The partitions of a dead consumer are never read, or live consumers are removed",
-        repair: "step 3: call `handle_timeout`; and \"One coordinator for each group\"",
+        repair: "step 2, and \"One coordinator for each group\"",
         run: |context| {
             let [mut live, mut silent] = with_short_sessions(context)?;
             ClassicMember::form_group(&mut [&mut live, &mut silent])?;
@@ -89,7 +89,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "heartbeats but no join of a member in a rebalance, whose timeout is 10 s",
         expected: "the rebalance to end without it, after that time",
         harm: "A stuck consumer stops its group, or a busy one loses its partitions before it commits",
-        repair: "step 3: call `handle_timeout`",
+        repair: "step 2",
         run: |context| {
             let [mut busy, mut new] = with_short_sessions(context)?;
             busy.state.rebalance_timeout = SHORT_REBALANCE;
@@ -110,7 +110,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a join with a session timeout of 6 s, whose member id is never used, and another join",
         expected: "a rebalance that ends with that session at the latest",
         harm: "A consumer that dies at its start stops its group for minutes",
-        repair: "step 3: call `handle_timeout`",
+        repair: "step 2",
         run: |context| {
             let [mut first, mut dead, mut second] = with_short_sessions(context)?;
             // A group's first rebalance has a timer of its own.
@@ -136,7 +136,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "the leave of a mixed group's last member of KIP-848, directly before a restart",
         expected: "a rebalance of the remaining classic member",
         harm: "The partitions of the member that has left have no consumer",
-        repair: "step 1: keep the tombstone of a downgrade",
+        repair: "step 3; with rows of your own, keep the tombstone of a downgrade",
         run: |context| {
             let (group, topic) = (Group::new(context), Topic::new(context)?.with_id()?);
             let mut consumer = ConsumerMember::join(&group, &Subscription::Topic(&topic.name))?;

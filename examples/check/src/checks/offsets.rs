@@ -33,7 +33,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "two commits of a consumer that is no member",
         expected: "a response to each, and then the second offset",
         harm: "Commits time out, or consumers read records again",
-        repair: "steps 2 to 4",
+        repair: "steps 1 to 3",
         run: |context| {
             let (group, topic) = (Group::new(context), Topic::new(context)?);
             group.connect()?;
@@ -48,7 +48,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "OffsetFetch for a new group",
         expected: "the offset -1, without an error",
         harm: "A new consumer stops with an error, or ignores its auto.offset.reset",
-        repair: "step 3",
+        repair: "step 1",
         run: |context| {
             let (group, topic) = (Group::new(context), Topic::new(context)?);
             group.connect()?;
@@ -85,7 +85,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "commits of a member with its former generation, and of an unknown member",
         expected: "ILLEGAL_GENERATION (22) and UNKNOWN_MEMBER_ID (25)",
         harm: "A member that has lost a partition overwrites the offset of its successor",
-        repair: "step 3; with a store of your own, call `validate_offset_commit`",
+        repair: "step 1; with offsets of your own, call `validate_offset_commit`",
         run: |context| {
             let (group, topic) = (Group::new(context), Topic::new(context)?);
             let [mut first, mut second] = [(); 2].map(|()| ClassicMember::new(&group, &topic));
@@ -101,7 +101,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "commits of a member with an epoch from before its partition, and of an unknown one",
         expected: "STALE_MEMBER_EPOCH (113) and UNKNOWN_MEMBER_ID (25)",
         harm: "A member that has lost a partition overwrites the offset of its successor",
-        repair: "step 3; with a store of your own, call `validate_offset_commit`",
+        repair: "step 1; with offsets of your own, call `validate_offset_commit`",
         run: |context| {
             let (group, topic) = (Group::new(context), Topic::new(context)?.with_id()?);
             let mut member = ConsumerMember::join(&group, &Subscription::Topic(&topic.name))?;
@@ -118,7 +118,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "two commits, and OffsetFetch after a restart",
         expected: "the second offset",
         harm: "After each restart, consumers read records again or skip them",
-        repair: "steps 1 and 2",
+        repair: "step 3",
         run: |context| {
             let (group, topic) = group_with_offset(context)?;
             group.commit(&Committer::NO_MEMBER, &topic, 2)?;
@@ -137,7 +137,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "Metadata for a topic, before and after a restart",
         expected: "the same topic id",
         harm: "After each restart, consumers find no committed offsets",
-        repair: "step 5",
+        repair: "step 4",
         run: |context| {
             let topic = Topic::new(context)?.with_id()?;
             context.run(Command::Restart)?;
@@ -150,7 +150,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a commit while writes fail, and its retry",
         expected: "a closed connection or an error such as NOT_COORDINATOR (16), and then success",
         harm: "The error reaches the application, or the group takes no more commits",
-        repair: "step 4: report the write as `KafkaStorageError`",
+        repair: "step 3: report the write as `NotStored`",
         run: |context| {
             let (group, topic) = group_with_offset(context)?;
             match commit_while_writes_fail(context, &group, &topic)? {
@@ -167,7 +167,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a commit while writes fail, its retry if it fails, and OffsetFetch after a restart",
         expected: "that commit's offset",
         harm: "A crash loses acknowledged commits",
-        repair: "step 4: call `committed` only after a successful write",
+        repair: "step 3: report `Stored` only after a successful write",
         run: |context| {
             let (group, topic) = group_with_offset(context)?;
             let commit = commit_while_writes_fail(context, &group, &topic)?;
@@ -189,7 +189,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a commit, DeleteGroups, and OffsetFetch after a restart",
         expected: "no offset, while another group keeps its own",
         harm: "Deleted offsets come back, or others are lost, so a consumer skips records",
-        repair: "step 1: a tombstone deletes its key",
+        repair: "step 3: `None` deletes its key",
         run: |context| {
             let ((group, topic), other) = (group_with_offset(context)?, Group::new(context));
             other.commit(&Committer::NO_MEMBER, &topic, 1)?;
@@ -211,7 +211,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a commit, and OffsetFetch once its topic was deleted and created again",
         expected: "no offset",
         harm: "A consumer skips the first records of the new topic",
-        repair: "step 5",
+        repair: "step 4",
         run: |context| {
             let (group, old) = group_with_offset(context)?;
             require_offset(group.offset(&old)?, 1).map_err(Error::in_set_up)?;

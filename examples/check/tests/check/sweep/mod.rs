@@ -190,7 +190,8 @@ fn first_failure(
     let last = lines.find(|it| it.starts_with("FAIL  ") || it.contains(" passed, 0 failed, "));
     _ = child.kill();
     child.wait().unwrap();
-    last.filter(|it| it.starts_with("FAIL  "))
+    let last = last.unwrap_or_else(|| format!("FAIL  {}: The run has no result.", checks[0]));
+    last.starts_with("FAIL  ").then_some(last)
 }
 
 /// Runs mostly wait, so there are many more of them at a time than cores.

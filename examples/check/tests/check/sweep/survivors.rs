@@ -4,9 +4,8 @@ use super::Outcome;
 
 /// A reason, and its changes. A name without `wrong` or `unset` stands for both, and for the fields
 /// under it. `*` stands for each API.
-const SURVIVORS: &[(&str, &[&str])] = &[
-    ("Any time is right under a quota", &["*.throttle_time_ms"]),
-];
+const SURVIVORS: &[(&str, &[&str])] =
+    &[("Any time is right under a quota", &["*.throttle_time_ms"])];
 
 fn covers(entry: &str, case: &str) -> bool {
     let case = if entry.starts_with('*') { &case[case.find('.').unwrap()..] } else { case };
@@ -16,7 +15,8 @@ fn covers(entry: &str, case: &str) -> bool {
 
 /// The differences between the list and the outcomes, which may be those of only some APIs.
 pub(super) fn compare(outcomes: &[(&str, Outcome)], is_complete: bool) -> Vec<String> {
-    let entries = || SURVIVORS.iter().flat_map(|(reason, it)| it.iter().map(move |it| (it, reason)));
+    let entries =
+        || SURVIVORS.iter().flat_map(|(reason, it)| it.iter().map(move |it| (it, reason)));
     let mut problems = Vec::new();
     for (case, outcome) in outcomes {
         match (outcome, entries().find(|(entry, _)| covers(entry, case))) {
