@@ -109,5 +109,5 @@ pub(crate) fn name_of(error: ResponseError) -> String {
 /// The entry that a response must have for the one topic, partition or group of its request.
 pub(crate) fn entry<T>(api: &str, entries: impl IntoIterator<Item = T>) -> Result<T> {
     let first = entries.into_iter().next();
-    first.ok_or_else(|| Error::Unexpected(format!("a response to {api} without any entry")))
+    first.ok_or_else(|| Error::Unexpected(format!("a response to {api} without the right entry")))
 }

@@ -18,13 +18,14 @@ pub(super) const CHECKS: &[Check] = &[
         name: "group-join",
         needs: CLASSIC,
         sent: "the joins of two members, which ask different brokers for their coordinator",
-        expected: "one generation with both subscriptions, the common assignor, and each assignment",
+        expected: "a coordinator, and one generation with their subscriptions, common assignor \
+                   and assignments",
         harm: "Consumers wait for ever, or two of them read the same records",
         repair: "steps 1 and 2, and \"One coordinator for each group\"",
         run: |context| {
             let (group, topic) = (Group::new(context), Topic::new(context)?);
             let brokers = client::brokers(context)?;
-            group.connect()?;
+            group.require_coordinator()?;
             let ends = [brokers.first(), brokers.last()].map(|it| it.unwrap_or(&context.address));
             let [mut first, mut second] = ends.map(|it| ClassicMember::asking(it, &group, &topic));
             first.state.preferred = Some("roundrobin");

@@ -1,9 +1,11 @@
 //! A group as an admin client sees it: its offsets, its config and its deletion.
 
 use super::connection::Pending;
-use super::{Client, Connection, Target, Topic, text, topic_name};
+use super::{
+    Client, Connection, Target, Topic, address, address_of, coordinator, metadata, text, topic_name,
+};
 use crate::context::{Context, Event, Resource};
-use crate::error::{Error, Result, entry, of_response, success};
+use crate::error::{Error, Result, entry, of_response, require, success};
 use kafka_protocol::ResponseError::{self, GroupIdNotFound, UnstableOffsetCommit};
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -70,6 +72,19 @@ impl<'a> Group<'a> {
 
     pub(crate) fn connect(&self) -> Result<Connection<'a>> {
         self.context.retry(|| self.client().connect())
+    }
+
+    /// Fails the check for a field of `FindCoordinator` that only some clients read.
+    pub(crate) fn require_coordinator(&self) -> Result {
+        Client::new(self.context, Target::Bootstrap).retry(|connection| {
+            let (node, found, has_key) = coordinator(connection, 0, &self.name)?;
+            require(has_key, "a coordinator for another key")?;
+            // librdkafka adds a node that it does not know, and moves one that it knows.
+            let cluster = metadata(connection, None, false)?;
+            let is_listed = cluster.brokers.iter().any(|it| address(&it.host, it.port) == found);
+            let is_other = is_listed && address_of(&cluster, node).is_some_and(|it| it != found);
+            require(node.0 >= 0 && !is_other, format!("the node id {} for {found}", node.0))
+        })
     }
 
     pub(crate) fn send_commit(

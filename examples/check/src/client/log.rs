@@ -233,8 +233,10 @@ impl<'a> Log<'a> {
         self.client.retry(|connection| {
             let version = connection.highest::<DeleteRecordsRequest>()?;
             let topics = connection.call(version, &request)?.topics.into_iter();
-            let partition = entry("DeleteRecords", topics.flat_map(|it| it.partitions))?;
-            success("DeleteRecords", partition.error_code)
+            let named = topics.filter(|it| it.name.0 == *self.partition.topic.name);
+            let mut entries = named.flat_map(|it| it.partitions);
+            let found = entries.find(|it| it.partition_index == self.partition.index);
+            success("DeleteRecords", entry("DeleteRecords", found)?.error_code)
         })
     }
 }

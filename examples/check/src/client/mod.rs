@@ -93,8 +93,8 @@ impl<'a> Client<'a> {
                 address_of(&metadata, metadata.controller_id)
             }
             Target::Leader(partition) => Some(partition.leader(&mut connection)?),
-            Target::Coordinator { group, .. } => Some(coordinator(&mut connection, 0, group)?),
-            Target::TransactionCoordinator(id) => Some(coordinator(&mut connection, 1, id)?),
+            Target::Coordinator { group, .. } => Some(coordinator(&mut connection, 0, group)?.1),
+            Target::TransactionCoordinator(id) => Some(coordinator(&mut connection, 1, id)?.1),
         };
         match address.filter(|it| it != first) {
             Some(other) => Connection::open(self.context, &other),
@@ -157,20 +157,25 @@ fn explanation(message: Option<&str>) -> String {
     message.filter(|it| !it.is_empty()).map(|it| format!(" (\"{it}\")")).unwrap_or_default()
 }
 
-fn coordinator(connection: &mut Connection<'_>, key_type: i8, group: &str) -> Result<String> {
+/// The coordinator's node id and address, and whether the response names this key.
+fn coordinator(
+    connection: &mut Connection<'_>,
+    key_type: i8,
+    group: &str,
+) -> Result<(BrokerId, String, bool)> {
     // Version 0 knows only groups.
     let version = connection.version::<FindCoordinatorRequest>(key_type.into()..=i16::MAX)?;
     let request = FindCoordinatorRequest::default().with_key_type(key_type);
     if version < 4 {
         let found = connection.call(version, &request.with_key(text(group)))?;
         success("FindCoordinator", found.error_code)?;
-        Ok(address(&found.host, found.port))
+        Ok((found.node_id, address(&found.host, found.port), true))
     } else {
         let response =
             connection.call(version, &request.with_coordinator_keys(vec![text(group)]))?;
         let found = entry("FindCoordinator", response.coordinators)?;
         success("FindCoordinator", found.error_code)?;
-        Ok(address(&found.host, found.port))
+        Ok((found.node_id, address(&found.host, found.port), found.key == *group))
     }
 }
 

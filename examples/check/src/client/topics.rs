@@ -116,7 +116,8 @@ impl Topic {
         Client::new(context, Target::Controller).retry(|connection| {
             let version = connection.highest::<CreatePartitionsRequest>()?;
             let response = connection.call(version, &request)?;
-            success("CreatePartitions", entry("CreatePartitions", response.results)?.error_code)
+            let named = response.results.iter().find(|it| it.name.0 == *self.name);
+            success("CreatePartitions", entry("CreatePartitions", named)?.error_code)
         })?;
         Ok(added)
     }
@@ -193,7 +194,7 @@ fn create(context: &Context, name: &str, partitions: i32) -> Result<(Topic, Lead
         CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
     let created = Client::new(context, Target::Controller).retry(|connection| {
         let response = connection.call(connection.highest::<CreateTopicsRequest>()?, &request)?;
-        let created = entry("CreateTopics", response.topics)?;
+        let created = entry("CreateTopics", response.topics.iter().find(|it| it.name.0 == *name))?;
         let api = format!("CreateTopics{}", explanation(created.error_message.as_deref()));
         match created.error_code {
             // An earlier attempt has created it.
@@ -244,7 +245,9 @@ pub(super) fn delete(context: &Context, name: &str) -> Result {
         } else {
             request.with_topics(vec![DeleteTopicState::default().with_name(Some(topic_name(name)))])
         };
-        match entry("DeleteTopics", connection.call(version, &request)?.responses)?.error_code {
+        let mut entries = connection.call(version, &request)?.responses;
+        entries.retain(|it| it.name == Some(topic_name(name)));
+        match entry("DeleteTopics", entries)?.error_code {
             code if code == UnknownTopicOrPartition.code() => Ok(()),
             code => success("DeleteTopics", code),
         }

@@ -9,7 +9,7 @@ use kafka_coordination::wire::kafka_protocol::messages::offset_commit_response::
 };
 use kafka_coordination::wire::kafka_protocol::messages::offset_fetch_response::OffsetFetchResponsePartitions;
 use kafka_coordination::wire::kafka_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, HeartbeatRequest,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, FindCoordinatorRequest, HeartbeatRequest,
     HeartbeatResponse, IncrementalAlterConfigsRequest, JoinGroupRequest, LeaveGroupRequest,
     LeaveGroupResponse, MetadataRequest, OffsetCommitRequest, OffsetCommitResponse,
     OffsetFetchRequest, SyncGroupRequest,
@@ -54,6 +54,9 @@ fn of_members() -> Vec<Case> {
         0 => call.forward_as(1, &request.with_rebalance_timeout_ms(1)),
         _ => call.forward(&request),
     });
+    let no_node = Hook::after(|_, _: &FindCoordinatorRequest, response| {
+        response.coordinators[0].node_id.0 = -1;
+    });
     vec![
         ("group-leave", ignores_leave, "a group of 2 members"),
         // Members are removed again and again, so what comes last depends on the timing.
@@ -63,6 +66,7 @@ fn of_members() -> Vec<Case> {
         ("group-busy-member", joins(|it| it.rebalance_timeout_ms = 300_000), "for 30 s"),
         ("group-unused-member-id", keeps_unused_ids, "no response to JoinGroup"),
         ("group-restart-downgrade", loads_as_stable, "heartbeats without an error"),
+        ("group-join", no_node, "the node id -1"),
         ("group-join", no_assignment, "another assignment"),
         ("group-silent-member", joins(|it| it.session_timeout_ms = 2500), "its removal after"),
         ("group-silent-member", knows_any_member, "success for a heartbeat"),
@@ -147,7 +151,7 @@ fn of_offsets() -> Vec<Case> {
         ("group-recreated-topic", offset_from_restart(0, 1), "the old topic's offset"),
         ("group-offset-missing", unknown_group, "GROUP_ID_NOT_FOUND (69)"),
         ("group-offset-missing", zero_for_none, "the offset 0"),
-        ("group-offset-fields", no_indexes, "for partition 1 without any entry"),
+        ("group-offset-fields", no_indexes, "for partition 1 without"),
         ("group-offset-fields", one_offset, "(20, 0, \"at 21\")"),
         ("group-offset-fields", offsets(|it| it.metadata = None), "(20, 0, \"\")"),
         ("group-offset-fields", offsets(|it| it.committed_leader_epoch = -1), "(20, -1, "),

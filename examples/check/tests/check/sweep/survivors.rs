@@ -4,8 +4,66 @@ use super::Outcome;
 
 /// A reason, and its changes. A name without `wrong` or `unset` stands for both, and for the fields
 /// under it. `*` stands for each API.
-const SURVIVORS: &[(&str, &[&str])] =
-    &[("Any time is right under a quota", &["*.throttle_time_ms"])];
+const SURVIVORS: &[(&str, &[&str])] = &[
+    (
+        "Any time can be right",
+        &["*.throttle_time_ms", "ConsumerGroupHeartbeat.heartbeat_interval_ms wrong"],
+    ),
+    (
+        "Clients only show the text",
+        &[
+            "*.error_message",
+            "CreatePartitions.results.error_message",
+            "CreateTopics.topics.error_message",
+            "DeleteTopics.responses.error_message",
+            "FindCoordinator.coordinators.error_message",
+            "IncrementalAlterConfigs.responses.error_message",
+            "Produce.responses.partition_responses.error_message",
+            "Produce.responses.partition_responses.record_errors",
+        ],
+    ),
+    (
+        "Clients only hand it to the application",
+        &[
+            "CreateTopics.topics.configs",
+            "CreateTopics.topics.num_partitions",
+            "CreateTopics.topics.replication_factor",
+            "CreateTopics.topics.topic_config_error_code",
+            "CreateTopics.topics.topic_id",
+            "DeleteRecords.topics.partitions.low_watermark",
+            "Metadata.cluster_authorized_operations",
+            "Metadata.topics.topic_authorized_operations",
+        ],
+    ),
+    ("A consumer that leaves only logs the response", &["LeaveGroup"]),
+    (
+        "Clients accept null or -1",
+        &[
+            "ConsumerGroupHeartbeat.member_id unset",
+            "JoinGroup.protocol_type unset",
+            "ListOffsets.topics.partitions.leader_epoch unset",
+            "SyncGroup.protocol_name unset",
+            "SyncGroup.protocol_type unset",
+        ],
+    ),
+    (
+        "librdkafka adds a node that Metadata lacks. `group-join` fails for -1 and for another broker's id",
+        &["FindCoordinator.coordinators.node_id", "FindCoordinator.node_id"],
+    ),
+    ("No check has static members", &["JoinGroup.members.group_instance_id"]),
+    (
+        "Only a race gives that error, which the next heartbeat repeats",
+        &["SyncGroup.error_code unset"],
+    ),
+    (
+        "It is compared, but the test broker lacks that version, or the configs of groups",
+        &[
+            "IncrementalAlterConfigs.responses.error_code wrong",
+            "OffsetCommit.topics.topic_id",
+            "OffsetFetch.groups.topics.topic_id",
+        ],
+    ),
+];
 
 fn covers(entry: &str, case: &str) -> bool {
     let case = if entry.starts_with('*') { &case[case.find('.').unwrap()..] } else { case };
