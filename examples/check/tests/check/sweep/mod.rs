@@ -16,7 +16,7 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
-use std::{env, thread};
+use std::env;
 
 static APIS: LazyLock<Vec<Api>> = LazyLock::new(responses::apis);
 
@@ -125,19 +125,19 @@ impl Case {
 
     fn run(&'static self) -> Outcome {
         let mut seen_by = self.seen_by.lock().unwrap().clone();
+        // The quickest checks go first.
         seen_by.sort_by_key(|it| (it.broker, it.time));
         let Some(broker) = seen_by.first().map(|it| it.broker) else {
             return if self.change.unsets { Outcome::Void } else { Outcome::NeverSent };
         };
         let checks: Vec<&str> =
             seen_by.iter().filter(|it| it.broker == broker).map(|it| &*it.check).collect();
-        // If all checks fail, each retries for half a minute, so the quickest ones go first.
-        let (first, others) = checks.split_at(checks.len().min(3));
-        let mut rounds = [first, others].into_iter().filter(|it| !it.is_empty());
-        rounds.find_map(|it| self.caught_by(broker, it)).map_or(Outcome::Survived, Outcome::Caught)
+        // The cost of a request to the test broker grows with its topics and connections.
+        let caught_by = checks.chunks(6).find_map(|it| self.caught_by(broker, it));
+        caught_by.map_or(Outcome::Survived, Outcome::Caught)
     }
 
-    /// Load can fail a check too. So a failure must come again, while an unchanged run passes.
+    /// Load can fail a check too. So it must fail twice more, beside two unchanged runs that pass.
     fn caught_by(&'static self, broker: usize, checks: &[&str]) -> Option<String> {
         let changed = |checks: &[&str]| {
             first_failure(broker, checks, |key, version, frame| self.apply(key, version, frame))
@@ -145,11 +145,14 @@ impl Case {
         for _ in 0..3 {
             let line = changed(checks)?;
             let check = line.split([' ', ':']).nth(2).unwrap();
-            let is_confirmed = thread::scope(|scope| {
-                let control = scope.spawn(|| first_failure(broker, &[check], |_, _, _| None));
-                changed(&[check]).is_some() && control.join().unwrap().is_none()
+            let repeats = in_parallel([true, false, true, false].into_iter(), |is_changed| {
+                if is_changed {
+                    changed(&[check]).is_some()
+                } else {
+                    first_failure(broker, &[check], |_, _, _| None).is_none()
+                }
             });
-            if is_confirmed {
+            if !repeats.contains(&false) {
                 return Some(check.to_owned());
             }
             println!("{}: not confirmed: {line}", self.name);

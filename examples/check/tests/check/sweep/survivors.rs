@@ -50,6 +50,20 @@ const SURVIVORS: &[(&str, &[&str])] = &[
         "librdkafka adds a node that Metadata lacks. `group-join` fails for -1 and for another broker's id",
         &["FindCoordinator.coordinators.node_id", "FindCoordinator.node_id"],
     ),
+    (
+        "The broker then lacks a feature, so checks are skipped or use an older version",
+        &[
+            "ApiVersions.api_keys unset",
+            "ApiVersions.api_keys.api_key unset",
+            "ApiVersions.api_keys.max_version unset",
+            "ApiVersions.finalized_features",
+            "ApiVersions.finalized_features_epoch",
+        ],
+    ),
+    (
+        "Only brokers read it",
+        &["AddPartitionsToTxn.error_code", "AddPartitionsToTxn.results_by_transaction"],
+    ),
     ("No check has static members", &["JoinGroup.members.group_instance_id"]),
     (
         "Only a race gives that error, which the next heartbeat repeats",
