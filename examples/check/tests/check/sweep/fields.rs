@@ -5,7 +5,7 @@ use kafka_coordination::wire::kafka_protocol::messages::{
     ApiKey, BrokerId, GroupId, ProducerId, ResponseHeader, TopicName, TransactionalId,
 };
 use kafka_coordination::wire::kafka_protocol::protocol::{
-    Decodable, Encodable, HeaderVersion, Request, StrBytes,
+    Decodable, Encodable, HeaderVersion, Message, Request, StrBytes,
 };
 use std::fmt::Debug;
 use uuid::Uuid;
@@ -109,7 +109,7 @@ impl Api {
     pub(super) fn of<R: Request<Response: Field + Clone + PartialEq>>() -> Self {
         Self {
             key: ApiKey::try_from(R::KEY).unwrap(),
-            newest: R::VERSIONS.max,
+            newest: R::Response::VERSIONS.max,
             changes: R::Response::changes(),
             apply: apply::<R::Response>,
         }

@@ -12,11 +12,11 @@ use crate::{listed_names, program, side_by_side};
 use fields::{Api, Change};
 use kafka_coordination::wire::bytes::{Buf, Bytes};
 use kafka_coordination::wire::kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
+use std::env;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
-use std::env;
 
 static APIS: LazyLock<Vec<Api>> = LazyLock::new(responses::apis);
 

@@ -6,8 +6,8 @@ use super::Outcome;
 /// under it. `*` stands for each API.
 const SURVIVORS: &[(&str, &[&str])] = &[
     (
-        "Any time can be right",
-        &["*.throttle_time_ms", "ConsumerGroupHeartbeat.heartbeat_interval_ms wrong"],
+        "Any value can be right",
+        &["*.throttle_time_ms", "Metadata.brokers.rack", "ConsumerGroupHeartbeat.heartbeat_interval_ms wrong"],
     ),
     (
         "Clients only show the text",
@@ -31,7 +31,10 @@ const SURVIVORS: &[(&str, &[&str])] = &[
             "CreateTopics.topics.topic_config_error_code",
             "CreateTopics.topics.topic_id",
             "DeleteRecords.topics.partitions.low_watermark",
+            "DeleteTopics.responses.topic_id",
             "Metadata.cluster_authorized_operations",
+            "Metadata.cluster_id",
+            "Metadata.topics.partitions.isr_nodes",
             "Metadata.topics.topic_authorized_operations",
         ],
     ),
@@ -40,42 +43,72 @@ const SURVIVORS: &[(&str, &[&str])] = &[
         "Clients accept null or -1",
         &[
             "ConsumerGroupHeartbeat.member_id unset",
+            "Fetch.responses.partitions.log_start_offset unset",
             "JoinGroup.protocol_type unset",
             "ListOffsets.topics.partitions.leader_epoch unset",
+            "Metadata.topics.partitions.leader_epoch unset",
+            "Produce.responses.partition_responses.log_start_offset unset",
             "SyncGroup.protocol_name unset",
             "SyncGroup.protocol_type unset",
         ],
     ),
     (
-        "librdkafka adds a node that Metadata lacks. `group-join` fails for -1 and for another broker's id",
+        "librdkafka adds an unknown node. `group-join` fails for -1, and for another broker's id",
         &["FindCoordinator.coordinators.node_id", "FindCoordinator.node_id"],
     ),
     (
         "The broker then lacks a feature, so checks are skipped or use an older version",
         &[
             "ApiVersions.api_keys unset",
-            "ApiVersions.api_keys.api_key unset",
+            "ApiVersions.api_keys.api_key",
             "ApiVersions.api_keys.max_version unset",
+            "ApiVersions.api_keys.min_version wrong",
             "ApiVersions.finalized_features",
             "ApiVersions.finalized_features_epoch",
+            "Fetch.session_id unset",
         ],
     ),
     (
-        "Only brokers read it",
-        &["AddPartitionsToTxn.error_code", "AddPartitionsToTxn.results_by_transaction"],
+        "The program sends no version beyond those that the test broker serves",
+        &["ApiVersions.api_keys.max_version wrong", "ApiVersions.api_keys.min_version unset"],
     ),
+    (
+        "Only brokers and admin tools read it",
+        &[
+            "AddPartitionsToTxn.error_code",
+            "AddPartitionsToTxn.results_by_transaction",
+            "ApiVersions.supported_features",
+            "ApiVersions.zk_migration_ready",
+            "Fetch.responses.partitions.diverging_epoch",
+            "Fetch.responses.partitions.snapshot_id",
+        ],
+    ),
+    (
+        "It matters only for a change of leader, or for a fetch from a follower",
+        &[
+            "Fetch.node_endpoints",
+            "Fetch.responses.partitions.current_leader",
+            "Metadata.topics.partitions.offline_replicas",
+            "Metadata.topics.partitions.replica_nodes",
+            "Produce.node_endpoints",
+            "Produce.responses.partition_responses.current_leader",
+        ],
+    ),
+    (
+        "No check uses two-phase commits",
+        &["InitProducerId.ongoing_txn_producer_epoch", "InitProducerId.ongoing_txn_producer_id"],
+    ),
+    ("`group-deleted` compares it, and needs --restart", &["DeleteGroups.results"]),
+    ("Only the clean-up deletes a missing topic", &["DeleteTopics.responses.error_code unset"]),
+    ("Clients wait for a topic without partitions as for a missing one", &["Metadata.topics.error_code unset"]),
     ("No check has static members", &["JoinGroup.members.group_instance_id"]),
     (
         "Only a race gives that error, which the next heartbeat repeats",
         &["SyncGroup.error_code unset"],
     ),
     (
-        "It is compared, but the test broker lacks that version, or the configs of groups",
-        &[
-            "IncrementalAlterConfigs.responses.error_code wrong",
-            "OffsetCommit.topics.topic_id",
-            "OffsetFetch.groups.topics.topic_id",
-        ],
+        "The test broker refuses the configs of groups, so any error skips `group-config`",
+        &["IncrementalAlterConfigs.responses.error_code wrong"],
     ),
 ];
 
