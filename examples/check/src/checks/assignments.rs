@@ -48,7 +48,10 @@ pub(super) const CHECKS: &[Check] = &[
                 owner.heartbeat_unchanged().and_then(|()| next.heartbeat()).blamed()?;
                 require(!next.owns(&partition), "two members with that partition")
             })?;
-            let moves = || owner.heartbeat().and(next.heartbeat()).map(|()| next.owns(&partition));
+            let moves = || {
+                owner.heartbeat()?;
+                next.heartbeat().map(|()| next.owns(&partition))
+            };
             context.until("a partition that stays with its former owner", moves).blamed()
         },
     },

@@ -9,8 +9,8 @@ use kafka_coordination::wire::kafka_protocol::messages::offset_commit_response::
 };
 use kafka_coordination::wire::kafka_protocol::messages::offset_fetch_response::OffsetFetchResponsePartitions;
 use kafka_coordination::wire::kafka_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, FindCoordinatorRequest, HeartbeatRequest,
-    HeartbeatResponse, IncrementalAlterConfigsRequest, JoinGroupRequest, LeaveGroupRequest,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, FindCoordinatorRequest,
+    HeartbeatRequest, IncrementalAlterConfigsRequest, JoinGroupRequest, LeaveGroupRequest,
     LeaveGroupResponse, MetadataRequest, OffsetCommitRequest, OffsetCommitResponse,
     OffsetFetchRequest, SyncGroupRequest,
 };
@@ -165,14 +165,15 @@ fn of_offsets() -> Vec<Case> {
     ]
 }
 
-/// The broker gets no heartbeat of a member until a session of six seconds has passed.
+/// A member is removed a little after its first session, whatever heartbeats it has sent.
 fn renews_no_session() -> Hook {
     let starts = Mutex::new(HashMap::new());
     Hook::on(move |call, request: HeartbeatRequest| {
         let member = request.member_id.clone();
         let start = *starts.lock().unwrap().entry(member).or_insert_with(Instant::now);
-        if start.elapsed() < Duration::from_secs(7) {
-            return Some(HeartbeatResponse::default());
+        if start.elapsed() > Duration::from_secs(8) {
+            let leave = LeaveGroupRequest::default().with_group_id(request.group_id.clone());
+            call.forward_as(0, &leave.with_member_id(request.member_id.clone()))?;
         }
         call.forward(&request)
     })

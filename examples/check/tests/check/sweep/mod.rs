@@ -89,7 +89,10 @@ fn each_wrong_field_is_caught_or_has_a_reason() {
 }
 
 fn cases(selection: Option<&str>) -> Vec<Case> {
-    let named = |name| APIS.iter().find(|it| format!("{:?}", it.key) == name).expect(name);
+    let named = |name| {
+        let api = APIS.iter().find(|it| format!("{:?}", it.key) == name);
+        api.unwrap_or_else(|| panic!("the program uses no API {name:?}"))
+    };
     let apis: Vec<&Api> =
         selection.map_or_else(|| APIS.iter().collect(), |it| it.split(',').map(named).collect());
     let changes = apis.into_iter().flat_map(|api| api.changes.iter().map(move |it| (api, it)));
@@ -103,7 +106,7 @@ fn cases(selection: Option<&str>) -> Vec<Case> {
 
 /// Requires the check not to fail, and notes which changes would show in its responses.
 fn run_unchanged(broker: usize, check: &str, cases: &'static [Case]) {
-    let unseen = Arc::new(Mutex::new(Vec::from_iter(0..cases.len())));
+    let unseen = Arc::new(Mutex::new((0..cases.len()).collect::<Vec<_>>()));
     let shared = Arc::clone(&unseen);
     let start = Instant::now();
     let failure = first_failure(broker, &[check], move |key, version, frame| {

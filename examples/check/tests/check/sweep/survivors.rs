@@ -7,7 +7,11 @@ use super::Outcome;
 const SURVIVORS: &[(&str, &[&str])] = &[
     (
         "Any value can be right",
-        &["*.throttle_time_ms", "Metadata.brokers.rack", "ConsumerGroupHeartbeat.heartbeat_interval_ms wrong"],
+        &[
+            "*.throttle_time_ms",
+            "Metadata.brokers.rack",
+            "ConsumerGroupHeartbeat.heartbeat_interval_ms wrong",
+        ],
     ),
     (
         "Clients only show the text",
@@ -100,7 +104,10 @@ const SURVIVORS: &[(&str, &[&str])] = &[
     ),
     ("`group-deleted` compares it, and needs --restart", &["DeleteGroups.results"]),
     ("Only the clean-up deletes a missing topic", &["DeleteTopics.responses.error_code unset"]),
-    ("Clients wait for a topic without partitions as for a missing one", &["Metadata.topics.error_code unset"]),
+    (
+        "Clients wait for a topic without partitions as for a missing one",
+        &["Metadata.topics.error_code unset"],
+    ),
     ("No check has static members", &["JoinGroup.members.group_instance_id"]),
     (
         "Only a race gives that error, which the next heartbeat repeats",
