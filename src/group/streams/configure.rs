@@ -15,7 +15,7 @@ use crate::error_code::ErrorCode;
 use crate::group::heap::{self, HeapSize};
 use crate::group::shared_list::SharedList;
 use crate::group_record::{CopartitionGroup, InternalTopic, StreamsTopology, Subtopology};
-use crate::sort::{SortedMap, sort, sort_by_key, sorted_distinct};
+use crate::sort::{SortedMap, sort, sort_by, sort_by_key, sorted_distinct};
 use crate::topic::TopicName;
 
 /// A topology with its task counts and partition counts, or the reason why it is not ready.
@@ -548,8 +548,12 @@ impl Topology {
     }
 
     /// Whether another topology is the same, apart from the order of its subtopologies.
+    ///
+    /// Deviation: the order of the copartition groups and of their indexes does not count either.
+    /// Kafka refuses a member that sends them in another order (KAFKA-21302).
     pub(super) fn is_same(&self, other: &StreamsTopology) -> bool {
-        self.value.epoch == other.epoch && sorted_by_id(&self.value) == sorted_by_id(other)
+        let normalized = |it| sorted_by_id(it).into_iter().map(with_sorted_copartition_groups);
+        self.value.epoch == other.epoch && normalized(&self.value).eq(normalized(other))
     }
 
     /// Whether all strings are short enough for Kafka to read the record. Topic names are already
@@ -576,6 +580,23 @@ pub(super) fn sorted_by_id(topology: &StreamsTopology) -> Vec<&Subtopology> {
     subtopologies
 }
 
+fn with_sorted_copartition_groups(subtopology: &Subtopology) -> Subtopology {
+    let mut subtopology = subtopology.clone();
+    for group in &mut subtopology.copartition_groups {
+        sort(&mut group.source_topics);
+        sort(&mut group.source_topic_regex);
+        sort(&mut group.repartition_source_topics);
+    }
+    sort_by(&mut subtopology.copartition_groups, |one, other| {
+        index_lists(one).cmp(&index_lists(other))
+    });
+    subtopology
+}
+
+const fn index_lists(group: &CopartitionGroup) -> [&Vec<i16>; 3] {
+    [&group.source_topics, &group.source_topic_regex, &group.repartition_source_topics]
+}
+
 /// The memory of a string and its slot in a `Vec`, whose capacity may be twice its length.
 fn string_bytes(string: &str) -> usize {
     heap::array::<String>(2) + heap::allocation(string.len())
@@ -593,7 +614,7 @@ fn subtopology_bytes(subtopology: &Subtopology) -> usize {
         heap::array::<InternalTopic>(2) + string_bytes(&topic.name) + pairs_bytes(&topic.configs)
     });
     let groups = subtopology.copartition_groups.iter().flat_map(|group| {
-        [&group.source_topics, &group.source_topic_regex, &group.repartition_source_topics]
+        index_lists(group)
             .map(|indexes| heap::array::<Vec<i16>>(2) + heap::array::<i16>(indexes.len()))
     });
     let names = names.chain([id]).map(|name| string_bytes(name));

@@ -2,6 +2,7 @@
 
 mod commits;
 mod config;
+mod copartition_groups;
 mod description_plugin;
 mod limits;
 mod lost_responses;
