@@ -151,6 +151,20 @@ impl Segments {
         corrupt_file_error(&path, format_args!("damaged at byte {position}: {reason}"))
     }
 
+    /// A lookup starts at a position from the offset index, so the `.log` file may be intact. An
+    /// operator who truncates it there would lose records.
+    fn log_or_index_damage(&self, base: i64, position: u64, reason: impl Display) -> io::Error {
+        let [log, index] = [SegmentFile::Log, SegmentFile::OffsetIndex]
+            .map(|file| self.path(base, file).unwrap_or_default());
+        let reason = format_args!(
+            "at byte {position}: {reason}. Either this file is damaged, or {} is. Deleting the \
+             index of a stopped broker is harmless: the next start verifies the segment, and \
+             rebuilds the index or names the damage",
+            index.display()
+        );
+        corrupt_file_error(&log, reason)
+    }
+
     /// The error for `bytes` that start with an intact message of the format 0 or 1. Only the CRC
     /// tells such a message from a batch whose magic byte is damaged.
     fn old_format_error(&self, bytes: &[u8]) -> Option<io::Error> {
@@ -172,7 +186,10 @@ impl Segments {
         match error {
             SegmentError::Storage(error) => error,
             SegmentError::Batch { base_offset, position, error } => {
-                self.damage(base_offset, position, error)
+                self.log_or_index_damage(base_offset, position, error)
+            }
+            SegmentError::Corrupt { base_offset, file: SegmentFile::Log, position } => {
+                self.log_or_index_damage(base_offset, position, "the expected batch is not there")
             }
             SegmentError::Codec { base_offset, position, message } => {
                 self.damage(base_offset, position, message)

@@ -3,12 +3,16 @@
 
 use super::crash::{NOW, log_context, observed_state, random_producers};
 use super::leader::parse;
-use crate::log::{LastShutdown, Log, LogContext, RecoveryStats};
+use crate::log::{LastShutdown, Log, LogContext, RecoveryStats, read_blocking};
+use crate::self_test::client::batch;
+use crate::sync::lock;
 use crate::tests::crash::Directory;
+use kafka_coordination::ErrorCode;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
 /// A log with several segments, snapshots and aborted transactions, and its files.
 struct Fixture {
@@ -218,5 +222,47 @@ fn a_suspect_index_is_rebuilt_after_a_clean_shutdown() {
             fixture.assert_intact(&opened, &path.display().to_string());
             assert_eq!(&fs::read(&path).unwrap(), original, "{}", path.display());
         }
+    }
+}
+
+/// A start checks only the ends of an index, so a read finds the wrong entry.
+#[test]
+fn a_wrong_index_entry_is_not_blamed_on_the_log_alone() {
+    let (directory, mut context) = (Directory::new("entry").unwrap(), LogContext::default());
+    context.config.topic.index_interval_bytes = 1;
+    let (mut log, _) = Log::open(&context, directory.path(), NOW).unwrap();
+    for _ in 0..20 {
+        log.produce(&batch(&[1], 100).unwrap(), NOW).unwrap();
+    }
+    log.shut_down().unwrap();
+    let index = directory.files("index").unwrap().remove(0);
+    let original = fs::read(&index).unwrap();
+    // An entry has an offset and a position. These are of the tenth entry and the next.
+    let (fields, _) = original.as_chunks();
+    let [offset, position, later_position] = [18, 19, 21].map(|at| u32::from_be_bytes(fields[at]));
+    let read = || {
+        let (log, _) =
+            Log::open_after(LastShutdown::Clean, &context, directory.path(), NOW).unwrap();
+        let log = Mutex::new(log);
+        let read = read_blocking(&log, offset.into()..i64::MAX, 1, true);
+        lock(&log).shut_down().unwrap();
+        read
+    };
+    let expected = read().unwrap();
+    // Within a batch, at a later batch, and beyond the file.
+    for wrong_position in [position + 30, later_position, 1 << 20] {
+        let mut wrong = original.clone();
+        wrong.as_chunks_mut().0[19] = wrong_position.to_be_bytes();
+        fs::write(&index, wrong).unwrap();
+        let error = read().unwrap_err();
+        assert_eq!(Log::read_error(&error), ErrorCode::CorruptMessage);
+        for path in [&index, &index.with_extension("log")] {
+            assert!(error.to_string().contains(path.to_str().unwrap()), "{error}");
+        }
+        assert!(error.to_string().contains("Deleting the index of a stopped broker"), "{error}");
+
+        fs::remove_file(&index).unwrap();
+        assert_eq!(read().unwrap(), expected);
+        assert_eq!(fs::read(&index).unwrap(), original);
     }
 }
