@@ -1,4 +1,4 @@
-# Runs on each system what `.ci/run` can only compile for it.
+# Runs on each system what `.ci/run` can only compile for it, and on Linux rustfmt and Clippy.
 name: platforms
 
 on:
@@ -28,3 +28,17 @@ jobs:
           cargo test --locked --no-fail-fast --features wire --lib --test fetch --test producer --test "kraft*"
           --test simulation --test "group*" --test "topology*" --test conformance
       - run: cargo test --locked -p kafka-coordination-test-broker
+
+  # Clippy runs the build scripts of all features, and some of them need this runner's C compiler.
+  lints:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    env:
+      # Each release of Rust brings new lints. Raise this in the commit that satisfies them.
+      RUSTUP_TOOLCHAIN: 1.95.0
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt --no-self-update
+      - run: .ci/run format lints
