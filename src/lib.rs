@@ -262,6 +262,7 @@ mod sort;
 mod time;
 mod topic;
 mod transaction_version;
+mod write_outcome;
 
 pub use coordinator::{CoordinatorError, Coordinators, partition_of};
 pub use error_code::{ErrorCode, UnknownErrorName};
@@ -277,6 +278,7 @@ pub use topic::{
     ParseTopicIdError, TopicId, TopicIdPartition, TopicName, TopicNameError, TopicPartition,
 };
 pub use transaction_version::TransactionVersion;
+pub use write_outcome::WriteOutcome;
 
 /// The examples in the README compile and run.
 #[cfg(doctest)]

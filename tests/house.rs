@@ -51,7 +51,7 @@ use kafka_coordination::topology::{
 };
 use kafka_coordination::{
     ErrorCode, ManualClock, Monotonic, ParseTopicIdError, SeededRandom, Timestamp, TopicId,
-    TopicIdPartition, TopicName, TopicPartition, UnknownErrorName,
+    TopicIdPartition, TopicName, TopicPartition, UnknownErrorName, WriteOutcome,
 };
 use std::collections::BTreeSet;
 use std::fs;
@@ -418,6 +418,7 @@ const _: () = {
     assert_send_sync::<TopicName>();
     assert_send_sync::<TopicPartition>();
     assert_send_sync::<TopicIdPartition>();
+    assert_send_sync::<WriteOutcome>();
     assert_send_sync::<ClusterImage>();
     assert_send_sync::<ImageDelta>();
     assert_send_sync::<ImageChanges>();
