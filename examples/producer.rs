@@ -3,8 +3,8 @@
 //! and the batches after it. A log without snapshots needs only `ProducerStates::replay`.
 //!
 //! Copy the code of `docs/modules/producer.md`, and not this file. It has one partition, fixed
-//! producer ids and no connections, so it leaves out steps 1, 6, 9 and 10, without which a broker
-//! loses records. Its clock stands still, so it leaves out `expire` too, and keeps idle producers.
+//! producer ids and no connections, so it leaves out rules from the docs of `producer`, without which
+//! a broker loses records. Its clock stands still, so it leaves out `expire`, and keeps idle producers.
 //! It installs no `tracing` subscriber, and so sees no warning of the crate.
 //!
 //! `cargo run -p kafka-coordination-tour --bin producer`

@@ -14,35 +14,31 @@
 //! Here [`producer`] recognises a batch that a client sends a second time:
 //!
 //! ```
-//! use kafka_coordination::Timestamp;
 //! use kafka_coordination::producer::{
-//!     Content, Origin, ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict,
+//!     BatchDecision, BatchHeader, PartitionProducers, ProducerConnection, encode_records,
 //! };
+//! use kafka_coordination::{Timestamp, WriteOutcome};
 //!
-//! // The host keeps one of these beside the log of each partition.
-//! let mut producers = ProducerStates::new(ProducerConfig::recommended());
+//! // The host keeps one of these beside the log of each partition. This log is empty.
+//! let mut producers = PartitionProducers::new(rand::random());
 //! let now = Timestamp::from_millis(1_700_000_000_000);
+//! let replay = producers.begin_load(0, now)?;
+//! producers.finish_load(replay, 0)?;
 //!
-//! // The header of a producer's first batch, with the offsets that the log would give to it.
-//! let batch_at = |base_offset| ProducerBatch {
-//!     producer_id: 7,
-//!     producer_epoch: 0,
-//!     base_offset,
-//!     last_offset: base_offset + 9,
-//!     content: Content::Data { base_sequence: 0, max_timestamp: now, is_transactional: false },
-//!     position: None,
-//! };
+//! // A client connects, and sends its first batch of ten records.
+//! let connection = ProducerConnection::new();
+//! let header = BatchHeader::new(now);
+//! let header = BatchHeader { producer_id: 7, producer_epoch: 0, base_sequence: 0, ..header };
+//! let bytes = encode_records(header, [(&b"key"[..], None); 10])?;
 //!
-//! producers.check_order(&batch_at(0), now)?;
-//! let mut append = producers.append(Origin::Client);
-//! assert_eq!(append.push(&batch_at(0))?, ProducerVerdict::New);
-//! // The host writes the batch here. If it is surely not stored, the host calls `refuse` instead.
-//! append.commit(now);
+//! let first = producers.begin_write(connection.check(bytes.clone())?, 0, now)?;
+//! let BatchDecision::Write(write) = first else { unreachable!() };
+//! // The host stores `write.bytes()` here, and its log then ends at offset 10.
+//! producers.finish_write(write, WriteOutcome::Stored, now)?;
 //!
 //! // The response is lost, so the client retries. The host responds with the original offset.
-//! producers.check_order(&batch_at(10), now)?;
-//! let retry = producers.append(Origin::Client).push(&batch_at(10))?;
-//! assert!(matches!(retry, ProducerVerdict::Duplicate(first) if first.first_offset() == 0));
+//! let retry = producers.begin_write(connection.check(bytes)?, 10, now)?;
+//! assert!(matches!(retry, BatchDecision::Duplicate(offsets) if offsets == (0..10)));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
@@ -160,8 +156,8 @@
 //!    [`group::GroupCoordinator`], [`transaction`], [`topology`]). A coordinator's response to a
 //!    request with a [`RequestId`] is always an effect, even an immediate error.
 //!
-//! A call that is rejected changes nothing, with two exceptions: `ProducerStates::check_order`
-//! remembers a batch that it holds back, and a push that gets `PushError::Busy` can start a backoff.
+//! A call that is rejected changes nothing, with two exceptions: `producer` remembers a batch that
+//! it refuses or holds back, and a push that gets `PushError::Busy` can start a backoff.
 //!
 //! No input from a peer, a file or metadata causes a panic
 //! or an overflow, or takes memory without a bound. Fetch sessions take up to 12 times the bytes of

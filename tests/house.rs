@@ -42,8 +42,9 @@ use kafka_coordination::metadata::{
     ChangedTopic, ClusterImage, ImageChanges, ImageDelta, ImageError, TopicView,
 };
 use kafka_coordination::producer::{
-    Append, ExportedProducers, ProducerBatch, ProducerConfig, ProducerEntry, ProducerStates,
-    Rebuild, Snapshots, Verification,
+    Append, BatchDecision, BatchRejection, BatchWrite, ClientBatch, ExportedProducers,
+    PartitionProducers, PartitionProducersError, ProducerBatch, ProducerConfig, ProducerConnection,
+    ProducerEntry, ProducerReplay, ProducerStates, Rebuild, Snapshots, Verification,
 };
 use kafka_coordination::topology::{
     Backoff, DeleteCall, InMemoryPlugin, SetCall, TopologyConfig, TopologyEffect, TopologyManager,
@@ -453,6 +454,8 @@ const _: () = {
     assert_send_sync::<ProducerConfig>();
     assert_send_sync::<ProducerEntry>();
     assert_send_sync::<ProducerStates>();
+    assert_send_sync::<(ProducerConnection, ClientBatch, BatchRejection, BatchDecision)>();
+    assert_send_sync::<(PartitionProducers, ProducerReplay, BatchWrite, PartitionProducersError)>();
     assert_send_sync::<Rebuild>();
     assert_send_sync::<Snapshots>();
     assert_send_sync::<Verification>();

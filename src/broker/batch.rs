@@ -9,7 +9,7 @@ use thiserror::Error;
 use super::log::PartitionLog;
 use crate::codec::{
     BATCH_HEADER_SIZE, BatchHeader, RecordBatch, RecordBatchError, put_record,
-    set_header_length_and_crc, stored_checksum,
+    set_header_length_and_crc, set_offset_and_epoch, stored_checksum,
 };
 use crate::error_code::ErrorCode;
 use crate::producer::{Content, ProducerAppendError, VerificationError};
@@ -151,8 +151,7 @@ impl EncodedHeader {
     /// Sets the base offset and the partition leader epoch, which the checksum does not cover.
     pub(super) fn set_offset_and_epoch(&mut self, base_offset: i64, leader_epoch: i32) {
         (self.fields.base_offset, self.fields.partition_leader_epoch) = (base_offset, leader_epoch);
-        self.bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
-        self.bytes[12..16].copy_from_slice(&leader_epoch.to_be_bytes());
+        set_offset_and_epoch(&mut self.bytes, base_offset, leader_epoch);
     }
 }
 

@@ -287,6 +287,15 @@ pub(crate) fn stored_leader_epoch(batch: &[u8]) -> i32 {
     field.map_or(-1, |bytes| i32::from_be_bytes(*bytes))
 }
 
+/// Sets the base offset and the partition leader epoch, which the checksum does not cover.
+#[inline]
+pub(crate) fn set_offset_and_epoch(batch: &mut [u8], base_offset: i64, leader_epoch: i32) {
+    if let Some(target) = batch.first_chunk_mut() {
+        *target = base_offset.to_be_bytes();
+    }
+    put_at(batch, LOG_OVERHEAD, leader_epoch.to_be_bytes());
+}
+
 fn put_at(batch: &mut [u8], position: usize, field: [u8; 4]) {
     if let Some(target) = batch.get_mut(position..).and_then(<[u8]>::first_chunk_mut) {
         *target = field;

@@ -205,6 +205,11 @@ impl<'a> RecordBatch<'a> {
         Ok((Self { header: BatchHeader::read(bytes)?, bytes }, rest))
     }
 
+    /// A batch that was read before. `header` is that of `bytes`.
+    pub(crate) const fn from_parts(header: BatchHeader, bytes: &'a [u8]) -> Self {
+        Self { header, bytes }
+    }
+
     /// The header.
     pub const fn header(&self) -> &BatchHeader {
         &self.header

@@ -1,16 +1,64 @@
 //! Idempotent and transactional producers (KIP-98): the producer state of a partition's log.
 //! The guide `docs/modules/producer.md` in the crate's source has a host to copy.
 //!
-//! Start at [`ProducerStates`]. The host (the broker that embeds this crate) keeps one instance for
-//! each partition log, on leaders and followers. The instance decides whether a batch is new, a
+//! Start at [`PartitionProducers`]. The host (the broker that embeds this crate) keeps one for each
+//! partition, and a [`ProducerConnection`] for each socket. A batch's bytes go in, and a decision
+//! comes out.
+//!
+//! ```
+//! use kafka_coordination::producer::{
+//!     BatchDecision, BatchHeader, BatchRejection, PartitionProducers, ProducerConnection,
+//!     encode_records,
+//! };
+//! use kafka_coordination::{ErrorCode, Timestamp, WriteOutcome};
+//!
+//! let now = Timestamp::from_millis(1_000);
+//! // A batch of ten records, as a client sends it.
+//! let batch = |base_sequence| {
+//!     let header = BatchHeader::new(now);
+//!     let header = BatchHeader { producer_id: 7, producer_epoch: 0, base_sequence, ..header };
+//!     encode_records(header, [(&b"key"[..], None); 10])
+//! };
+//! let connection = ProducerConnection::new();
+//! let mut producers = PartitionProducers::new(rand::random());
+//! // The log is empty, so there is nothing to replay.
+//! let replay = producers.begin_load(0, now)?;
+//! producers.finish_load(replay, 0)?;
+//!
+//! // `outcome` stands for the log's write.
+//! let mut produce = |bytes: Vec<u8>, end_offset, outcome| {
+//!     match producers.begin_write(connection.check(bytes)?, end_offset, now)? {
+//!         BatchDecision::Write(write) => producers.finish_write(write, outcome, now),
+//!         BatchDecision::Duplicate(offsets) => Ok(offsets),
+//!         BatchDecision::Busy(_) => unreachable!("each write is finished at once"),
+//!     }
+//! };
+//!
+//! // The disk is full. The next batch is on its way already, and must not overtake the first.
+//! let full = Err(BatchRejection::Respond(ErrorCode::KafkaStorageError));
+//! assert_eq!(produce(batch(0)?, 0, WriteOutcome::NotStored), full);
+//! assert_eq!(produce(batch(10)?, 0, WriteOutcome::Stored), full);
+//!
+//! // The client sends both again. A further retry gets the offsets of its original.
+//! assert_eq!(produce(batch(0)?, 0, WriteOutcome::Stored), Ok(0..10));
+//! assert_eq!(produce(batch(10)?, 10, WriteOutcome::Stored), Ok(10..20));
+//! assert_eq!(produce(batch(0)?, 20, WriteOutcome::Stored), Ok(0..10));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! # The lower level
+//!
+//! The rest of this page is about [`ProducerStates`], on which those types are built. A host needs
+//! it for snapshots, for transactions, or for storage that assigns offsets, and keeps one instance
+//! for each partition log, on leaders and followers. The instance decides whether a batch is new, a
 //! duplicate, or invalid because of a sequence gap, a fenced epoch or an unverified transaction. It
 //! tracks the open transactions, which determine the last stable offset. It expires idle producers.
 //! After a restart it is rebuilt from the log, or from a snapshot in Kafka's file format and the
 //! log after the snapshot.
 //!
-//! The examples on this page have one partition, fixed producer ids and no connections. So they
-//! leave out steps 1, 6, 9 and 10 of the guide, without which a broker loses records. Most also leave
-//! out [`expire`](ProducerStates::expire), and so keep idle producers.
+//! The examples below have one partition, fixed producer ids and no connections. So they leave out
+//! some of [the calls of a host](#the-calls-of-a-host), without which a broker loses records. Most
+//! also leave out [`expire`](ProducerStates::expire), and so keep idle producers.
 //!
 //! ```
 //! use kafka_coordination::producer::{
@@ -75,19 +123,31 @@
 //!
 //! # The calls of a host
 //!
-//! 1. Create the state with [`ProducerConfig::recommended`].
+//! 1. Create the state with [`ProducerConfig::recommended`], and keep it under the lock of its log.
+//!    If you change a setting, call [`validate`](ProducerConfig::validate). With untrusted clients,
+//!    set a random [hash seed](ProducerConfig::with_hash_seed).
 //! 2. At startup, [`replay`](ProducerStates::replay) each batch of the log, and then pass the log
 //!    end offset to [`set_map_end_offset`](ProducerStates::set_map_end_offset). After a truncation,
 //!    do the same with a new state, and [close the producers' connections](#refusals). A log with
 //!    [snapshots](#snapshots) replays less.
-//! 3. For each batch of a client, call [`check_order`](ProducerStates::check_order) and
-//!    [`push`](HeldAppend::push). Unless the batch is a duplicate, write it and
+//! 3. Handle the `Produce` requests of a connection in the order of their arrival. For each batch,
+//!    call [`check_checksum`](RecordBatch::check_checksum) and
+//!    [`check_from_client`](RecordBatch::check_from_client), and reject a control batch. After
+//!    `CORRUPT_MESSAGE`, [close the connection](#refusals).
+//! 4. Then call [`check_order`](ProducerStates::check_order) and [`push`](HeldAppend::push). Unless
+//!    the batch is a duplicate, write it as the client has sent it, and
 //!    [`commit`](HeldAppend::commit). Do this also for batches without a producer id, since the
 //!    state follows the log's offsets. A follower pushes with [`Origin::Replication`].
-//! 4. If a batch gets a retriable error in place of its write, call
-//!    [`refuse`](ProducerStates::refuse): see [Refusals](#refusals). If the outcome of a write is
-//!    unknown, as after a timeout, do what step 2 says of a truncation instead.
-//! 5. Every ten minutes, call [`expire`](ProducerStates::expire). Without it, memory grows.
+//! 5. If a batch gets a retriable error in place of its write, call
+//!    [`refuse`](ProducerStates::refuse): see [Refusals](#refusals). If in doubt, call it: an error
+//!    that clients do not retry holds nothing back, and nor does a batch that is already stored. Do
+//!    not call it for the errors of `check_order` or `push`. If the outcome of a write is unknown, as
+//!    after a timeout, do what step 2 says of a truncation instead.
+//! 6. If you write a batch and then find that you no longer lead, commit it all the same, and close
+//!    its connection. You cannot know yet whether the new leader has that batch. With `acks=all`, a
+//!    response waits until the high watermark has passed the batch's last offset.
+//! 7. Every ten minutes, call [`expire`](ProducerStates::expire). Without it, memory grows. After a
+//!    replay, a producer of old records has only an hour, and a later retry is stored twice.
 //!
 //! A host with transactions also makes the calls of [an append](#an-append). It reports each move
 //! of the [high watermark](ProducerStates::on_high_watermark), also during a replay, and of the
@@ -99,8 +159,9 @@
 //! If the crate sees that a missing call loses or repeats records, or stops consumers, it logs a
 //! `tracing` warning whose field `host_must` names the call. A state logs each warning once, and no
 //! result changes. There are warnings for `replay`, `commit`, `check_order`, `confirm_completed`
-//! and `on_high_watermark`, for a state that is kept after a truncation, and for a producer of old
-//! records with Kafka's default config. The crate cannot see these mistakes:
+//! and `on_high_watermark`, for a state that is kept after a truncation, for a log end offset
+//! below the end of the replay, and for a producer of old records with Kafka's default config.
+//! The crate cannot see these mistakes:
 //!
 //! | mistake | result |
 //! | --- | --- |
@@ -236,10 +297,15 @@
 //! - with a `dispatch::ProduceOrder` of the feature `wire`, when the client retries a later batch
 //!   without it. Only a connection shows that, since a log also gets late copies of a batch.
 //!
-//! It never holds back a batch of another epoch. `CORRUPT_MESSAGE` and `MESSAGE_TOO_LARGE` are no
-//! refusals of a log, since librdkafka gives such a batch up. Java's client splits a batch that is too
-//! large, and renumbers the batches in flight for a new epoch. Only a `ProduceOrder` keeps later
-//! batches from overtaking those records.
+//! It never holds back a batch of another epoch. `MESSAGE_TOO_LARGE` is no refusal of a log, since
+//! librdkafka gives such a batch up. Java's client splits a batch that is too large, and renumbers
+//! the batches in flight for a new epoch. Only a `ProduceOrder` keeps later batches from overtaking
+//! those records.
+//!
+//! `CORRUPT_MESSAGE` is no refusal of a log either, since the producer id and the sequence of a
+//! damaged batch may be wrong too. But both clients retry that batch, and its records are lost if the
+//! next one is stored first. So respond, and then close the connection before it serves another
+//! batch with a producer id. [`ProducerConnection`] does that.
 //!
 //! A log remembers the refusals of 1,024 producers, or of [as many as it may
 //! have](ProducerConfig::with_producers_max). Beyond that the error is
@@ -251,13 +317,15 @@
 //! `UNKNOWN_TOPIC_OR_PARTITION`, or if it replaces the state after a write with an unknown outcome.
 //! Refusals are not in snapshots or exported states either. So if the partition is missing, close the
 //! connection. If you replace the state, close every connection that has sent a batch for the
-//! partition, even a refused one. Serve none of their later requests. Each client then sends its
-//! batches again, in order. With the feature `wire`, `dispatch::ProduceOrder` remembers these errors
-//! instead.
+//! partition, even a refused one. Do not respond to their open requests, and serve none of their
+//! later ones. Each client then sends its batches again, in order. A batch without a producer id
+//! can get the error instead. With the feature `wire`, `dispatch::ProduceOrder` remembers these
+//! errors. Either way, set [`FirstSequence::Any`].
 //!
 //! A host that responds with the error for an unknown partition relies on
 //! [`FirstSequence::ZeroInNewLog`], which the recommended config has. It rejects the second batch
 //! in an empty log. If another producer has written first, the first batch is lost without a warning.
+//! With that setting, librdkafka and aiokafka deliver nothing more once their topic is created again.
 //!
 //! No broker knows what another has refused. As in Kafka, a new leader stores the second batch of
 //! an unknown producer if it comes first, unless [`FirstSequence`] forbids it.
@@ -453,6 +521,7 @@ mod append;
 mod batch;
 mod combined;
 mod config;
+mod connection;
 #[cfg(any(feature = "cluster", test))]
 mod earlier_batches;
 mod entry;
@@ -461,7 +530,9 @@ mod export;
 mod ids;
 mod index;
 mod invariants;
+mod load;
 mod mistakes;
+mod partition;
 mod recovery;
 mod refusals;
 mod replay;
@@ -484,6 +555,7 @@ pub use batch::{
     compare, decrement, encode_marker, follows, increment, last_sequence,
 };
 pub use config::{ExpiryTime, ProducerConfig, ProducerConfigError};
+pub use connection::{BatchRejection, ClientBatch, ProducerConnection};
 #[cfg(feature = "cluster")]
 pub(crate) use earlier_batches::EarlierBatches;
 pub use entry::{
@@ -491,6 +563,8 @@ pub use entry::{
 };
 pub use export::{ExportedProducers, ProducerRow, ProducerStateError};
 pub use ids::{InvalidProducerIdBlock, ProducerIdBlock, ProducerIds};
+pub use load::{PartitionProducersError, ProducerReplay};
+pub use partition::{BatchDecision, BatchWrite, PartitionProducers};
 pub use recovery::{
     MissingSnapshots, ProducerLoadError, Rebuild, RebuildStep, ReloadFrom, Snapshots, Truncation,
 };

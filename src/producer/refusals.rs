@@ -119,8 +119,9 @@ impl Refusal {
         Self { batch, code, deadline: now.saturating_add(MAX_AGE_MS), is_held_back: false }
     }
 
-    /// Whether clients send the batch again after its error. librdkafka gives up a corrupt batch, and
-    /// would also give up the later ones if they got that error.
+    /// Whether clients send the batch again after its error, and a log can wait for that. They retry
+    /// a corrupt batch too, but its producer id and sequence may be damaged, so only its connection
+    /// can hold back the later ones.
     pub(crate) fn is_retried(&self) -> bool {
         self.code.is_retriable() && self.code != ErrorCode::CorruptMessage
     }

@@ -37,6 +37,8 @@ mod mistakes;
 mod model;
 mod observability;
 #[cfg(feature = "std")]
+mod partition;
+#[cfg(feature = "std")]
 mod record_batches;
 mod recovery;
 mod refusals;

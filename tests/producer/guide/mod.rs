@@ -1,21 +1,26 @@
 //! Runs the code of `docs/modules/producer.md` for simulated clients, on slow storage that fails,
-//! with retention, slow loads, crashes, and a follower that takes over.
+//! with retention, damaged batches, crashes, and a follower that takes over.
 
 include!("host.rs");
 
 use crate::events::host_mistakes;
 use crate::host::{LIBRARIES, TODAY, YEARS_AGO};
-use crate::idempotent_producer::{Attempt, IdempotentProducer};
+use crate::idempotent_producer::{Attempt, IdempotentProducer, Library};
 use crate::seed::seeds;
 use core::mem;
 use kafka_coordination::SeededRandom;
-use kafka_coordination::producer::{BatchHeader, encode_records};
+use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
 use rand::RngExt;
 use std::collections::VecDeque;
 
 const BROKER: i32 = 1;
 const STEPS: usize = 300;
 const DAY_MS: i64 = 86_400_000;
+const FAILURES: [(WriteOutcome, bool); 3] = [
+    (WriteOutcome::NotStored, false),
+    (WriteOutcome::Unknown, false),
+    (WriteOutcome::Unknown, true),
+];
 
 #[derive(Default)]
 struct Disk {
@@ -25,7 +30,9 @@ struct Disk {
     deleted: usize,
     flushed: usize,
     is_follower: bool,
-    is_failing: bool,
+    /// The outcome of each write, and whether its batches are stored all the same.
+    failure: Option<(WriteOutcome, bool)>,
+    is_unreadable: bool,
 }
 
 impl Disk {
@@ -48,39 +55,46 @@ impl Log for Disk {
         !self.is_follower
     }
 
-    fn end_offset(&self) -> i64 {
-        self.batches
-            .last()
-            .map_or(0, |it| RecordBatch::read(it).unwrap().header().last_offset() + 1)
+    fn offsets(&self) -> Range<i64> {
+        let end_of = |batches: &[Vec<u8>]| {
+            batches.last().map_or(0, |it| RecordBatch::read(it).unwrap().header().last_offset() + 1)
+        };
+        end_of(&self.batches[..self.deleted])..end_of(&self.batches)
     }
 
-    fn batches(&self) -> impl Iterator<Item = Vec<u8>> {
-        self.batches[self.deleted..].iter().cloned()
+    fn read_all(&mut self) -> impl Iterator<Item = std::io::Result<Vec<u8>>> {
+        let error = self.is_unreadable.then(|| Err(std::io::ErrorKind::TimedOut.into()));
+        self.batches[self.deleted..].chunks(3).map(|it| Ok(it.concat())).chain(error)
     }
 
-    fn write(&mut self, batch: &[u8]) -> Result<(), ErrorCode> {
-        if self.is_failing {
-            return Err(ErrorCode::KafkaStorageError);
+    fn append(&mut self, mut batches: &[u8], end_offset: i64) -> WriteOutcome {
+        let (outcome, is_stored) = self.failure.unwrap_or((WriteOutcome::Stored, true));
+        if is_stored {
+            while let Ok((batch, rest)) = RecordBatch::read_first(batches) {
+                self.batches.push(batch.bytes().to_vec());
+                batches = rest;
+            }
+            assert_eq!((batches.len(), self.offsets().end), (0, end_offset));
         }
-        self.batches.push(batch.to_vec());
-        Ok(())
+        outcome
     }
 }
 
 struct Client {
     id: i64,
     producer: IdempotentProducer,
+    connection: ProducerConnection,
     /// The responses that are not sent yet.
-    responses: VecDeque<Result<Stored, ErrorCode>>,
+    responses: VecDeque<Result<Range<i64>, ErrorCode>>,
 }
 
 struct Broker {
     disk: Disk,
-    /// `None` while the log loads.
-    states: Option<ProducerStates>,
+    /// `None` while the broker does not have the partition.
+    producers: Option<PartitionProducers>,
     /// It copies flushed batches, and flushes each at once. Its log ends at the high watermark.
     follower: Disk,
-    follower_states: ProducerStates,
+    follower_producers: PartitionProducers,
     clients: Vec<Client>,
     /// The offset in each response without an error, with the producer and its first record.
     acknowledged: Vec<(i64, i64, usize)>,
@@ -102,11 +116,15 @@ impl Broker {
                 self.clients[client].producer.send(0, records, i64::MAX, false);
             }
             6..12 => self.disk.flushed = self.disk.batches.len(),
-            12 | 13 => self.disk.is_failing = self.random.random_ratio(1, 3),
+            12 | 13 => {
+                let failure = FAILURES.get(self.random.random_range(0..3 * FAILURES.len()));
+                self.disk.failure = failure.copied();
+                self.disk.is_unreadable = self.random.random_ratio(1, 3);
+            }
             14 => self.disk.is_follower = self.random.random_ratio(1, 3),
             15 => self.disconnect(client),
             16 => self.crash(),
-            17..21 => self.load(),
+            17..21 => self.open(),
             21 => {
                 // Retention deletes only records that no client will retry.
                 self.drain();
@@ -116,7 +134,7 @@ impl Broker {
             }
             22 => {
                 let now = self.now();
-                _ = self.states.as_mut().map(|it| it.expire(now));
+                _ = self.producers.as_mut().map(|it| it.expire(now));
             }
             23..28 => self.replicate(),
             28..32 => self.respond(),
@@ -126,26 +144,24 @@ impl Broker {
         self.ms += 50;
     }
 
-    fn load(&mut self) {
-        if self.states.is_none() {
-            self.states = Some(load(&self.disk, self.now()).unwrap());
-        }
+    fn open(&mut self) {
+        self.producers.get_or_insert_with(|| PartitionProducers::new(1));
     }
 
     /// The log loses some of the batches that are not flushed.
     fn crash(&mut self) {
         self.disk.flushed = self.random.random_range(self.disk.flushed..=self.disk.batches.len());
         self.disk.batches.truncate(self.disk.flushed);
-        self.states = None;
+        self.producers = None;
         (0..self.clients.len()).for_each(|client| self.disconnect(client));
     }
 
     fn replicate(&mut self) {
         let now = self.now();
-        if let Some(bytes) = self.disk.batches[..self.disk.flushed].get(self.follower.flushed) {
-            replicate(&mut self.follower, &mut self.follower_states, bytes, now).unwrap();
-            self.follower.flushed += 1;
-        }
+        let missing = self.disk.batches[self.follower.flushed..self.disk.flushed].iter();
+        let fetched = missing.take(self.random.random_range(1..=3)).flatten().copied().collect();
+        replicate(&mut self.follower, &mut self.follower_producers, fetched, now).unwrap();
+        self.follower.flushed = self.follower.batches.len();
     }
 
     /// The follower leads with the state that it has. The former leader truncates its log.
@@ -154,13 +170,16 @@ impl Broker {
         let Disk { mut batches, deleted, .. } = former;
         batches.truncate(self.disk.flushed);
         self.follower = Disk { batches, deleted, flushed: self.disk.flushed, ..Disk::default() };
-        let loaded = load(&self.follower, self.now()).unwrap();
-        self.states = Some(mem::replace(&mut self.follower_states, loaded));
+        let mut truncated = self.producers.take().unwrap_or_else(|| PartitionProducers::new(1));
+        let now = self.now();
+        load(&mut self.follower, &mut truncated, now).unwrap();
+        self.producers = Some(mem::replace(&mut self.follower_producers, truncated));
         (0..self.clients.len()).for_each(|client| self.disconnect(client));
     }
 
     fn disconnect(&mut self, client: usize) {
         self.clients[client].responses.clear();
+        self.clients[client].connection = ProducerConnection::new();
         self.clients[client].producer.handle_disconnect(BROKER, self.ms);
     }
 
@@ -169,21 +188,25 @@ impl Broker {
         let Some((_, attempts)) = client.producer.next_request(&[Some(BROKER)], self.ms) else {
             return;
         };
-        let partition = self.states.as_mut().map(|states| (&mut self.disk, states));
-        let bytes = encode(client.id, &attempts[0], self.record_time);
-        match produce(partition, &bytes, now) {
-            Ok(stored) => client.responses.push_back(Ok(stored)),
-            Err(Failure::Respond(code)) => client.responses.push_back(Err(code)),
-            Err(Failure::CloseConnection) => self.disconnect(index),
+        let partition = self.producers.as_mut().map(|producers| (&mut self.disk, producers));
+        let mut bytes = encode(client.id, &attempts[0], self.record_time);
+        // The simulated librdkafka does not retry a corrupt batch.
+        if client.producer.library() == Library::Java && self.random.random_ratio(1, 20) {
+            *bytes.last_mut().unwrap() ^= 1;
+        }
+        match produce(&client.connection, partition, bytes, now) {
+            Ok(offsets) => client.responses.push_back(Ok(offsets)),
+            Err(BatchRejection::Respond(code)) => client.responses.push_back(Err(code)),
+            Err(BatchRejection::Close) => self.disconnect(index),
         }
     }
 
     fn respond(&mut self) {
-        let high_watermark = self.follower.end_offset();
-        let is_waiting = |it: &Stored| it.last_offset >= high_watermark;
-        for Client { id, producer, responses } in &mut self.clients {
+        let high_watermark = self.follower.offsets().end;
+        let is_waiting = |it: &Range<i64>| it.end > high_watermark;
+        for Client { id, producer, responses, .. } in &mut self.clients {
             let due = responses.iter().take_while(|it| !it.as_ref().is_ok_and(is_waiting)).count();
-            for response in responses.drain(..due).map(|it| it.map(|it| it.base_offset)) {
+            for response in responses.drain(..due).map(|it| it.map(|it| it.start)) {
                 let result = |attempt: &Attempt| {
                     self.acknowledged.extend(response.map(|it| (it, *id, attempt.records.start)));
                     response.err().unwrap_or(ErrorCode::None)
@@ -195,9 +218,10 @@ impl Broker {
 
     /// Serves the clients without a fault, until each batch has its report.
     fn drain(&mut self) {
-        self.disk.is_failing = false;
+        self.disk.failure = None;
+        self.disk.is_unreadable = false;
         self.disk.is_follower = false;
-        self.load();
+        self.open();
         for _ in 0..1_000 {
             self.disk.flushed = self.disk.batches.len();
             (self.follower.flushed..self.disk.flushed).for_each(|_| self.replicate());
@@ -226,13 +250,14 @@ fn the_guides_host_stores_each_record_once_and_gets_no_warning() {
         let clients = (0..).zip(LIBRARIES).map(|(id, library)| Client {
             id,
             producer: IdempotentProducer::new(library, 1),
+            connection: ProducerConnection::new(),
             responses: VecDeque::new(),
         });
         let mut broker = Broker {
             disk: Disk::default(),
-            states: None,
+            producers: None,
             follower: Disk::default(),
-            follower_states: load(&Disk::default(), TODAY).unwrap(),
+            follower_producers: PartitionProducers::new(2),
             clients: clients.collect(),
             acknowledged: Vec::new(),
             record_time: if seed % 2 == 0 { TODAY } else { YEARS_AGO },
@@ -258,11 +283,21 @@ fn the_guides_host_stores_each_record_once_and_gets_no_warning() {
 }
 
 #[test]
-fn the_control_batch_of_a_client_is_not_stored() {
+fn no_batch_overtakes_a_damaged_one() {
     let mut disk = Disk::default();
-    let mut states = load(&disk, TODAY).unwrap();
-    let header = BatchHeader { is_control: true, ..BatchHeader::new(TODAY) };
-    let batch = encode_records(header, [(&b"key"[..], None)]).unwrap();
-    let result = produce(Some((&mut disk, &mut states)), &batch, TODAY);
-    assert!(matches!(result, Err(Failure::Respond(ErrorCode::InvalidRecord))));
+    let mut producers = PartitionProducers::new(1);
+    let mut send = |connection: &ProducerConnection, bytes| {
+        produce(connection, Some((&mut disk, &mut producers)), bytes, TODAY)
+    };
+    let [first, second] = [(0..3, 0), (3..5, 3)].map(|(records, sequence)| {
+        encode(7, &Attempt { partition: 0, records, epoch: 0, sequence }, TODAY)
+    });
+    let mut damaged = first.clone();
+    *damaged.last_mut().unwrap() ^= 1;
+
+    let connection = ProducerConnection::new();
+    assert_eq!(send(&connection, damaged), Err(BatchRejection::Respond(ErrorCode::CorruptMessage)));
+    assert_eq!(send(&connection, second.clone()), Err(BatchRejection::Close));
+    let connection = ProducerConnection::new();
+    assert_eq!([first, second].map(|it| send(&connection, it)), [Ok(0..3), Ok(3..5)]);
 }

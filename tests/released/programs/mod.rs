@@ -12,6 +12,7 @@ mod fetches;
 pub(crate) mod host;
 mod hosts;
 mod own_image;
+mod producer;
 mod quorum;
 mod sql_rows;
 mod standalone;

@@ -1,0 +1,120 @@
+//! The load of a partition's producers from its log, which checks that no batch is left out.
+
+use alloc::sync::Arc;
+
+use thiserror::Error;
+
+use super::states::ProducerStates;
+use super::validation::ProducerAppendError;
+use crate::codec::{RecordBatch, RecordBatchError};
+use crate::time::Timestamp;
+
+/// Why [`PartitionProducers`](super::PartitionProducers) cannot load a log, or cannot take the
+/// batches of its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the message of each variant explains its fields")]
+#[non_exhaustive]
+pub enum PartitionProducersError {
+    /// The bytes are not whole, valid batches.
+    #[error(transparent)]
+    Batch(#[from] RecordBatchError),
+    /// A batch is malformed, or overlaps an earlier one.
+    #[error(transparent)]
+    Producer(#[from] ProducerAppendError),
+    /// The load has left out batches, whose retries would be stored twice. If the log does not have
+    /// them, see [`ProducerReplay::allow_gaps_below`].
+    #[error("the load has left out the offsets from {from} to before {until}")]
+    Gap { from: i64, until: i64 },
+    /// The log would assign offsets a second time.
+    #[error("the log end offset {end_offset} is below {min}, which the load has reached")]
+    EndOffset { end_offset: i64, min: i64 },
+    /// A write is under way. Wait until it is finished.
+    #[error("a write to the partition is under way")]
+    Busy,
+    /// The partition [needs a load](super::PartitionProducers::needs_load), or one is under way.
+    #[error("the producers of the partition are not loaded")]
+    NotLoaded,
+    /// A later load has begun, or the load belongs to another partition.
+    #[error("this is not the partition's latest load")]
+    Superseded,
+}
+
+/// A load that is under way: see [`begin_load`](super::PartitionProducers::begin_load).
+///
+/// It borrows nothing, so the host can read its log without the partition's lock. If it is dropped,
+/// the partition needs a load again.
+#[derive(Debug)]
+#[must_use = "the partition accepts nothing until this is passed to `finish_load`"]
+pub struct ProducerReplay {
+    states: ProducerStates,
+    /// The log start offset, or the end of the replayed batches if that is higher.
+    next_offset: i64,
+    gaps_below: i64,
+    now: Timestamp,
+    pub(super) permit: Arc<()>,
+}
+
+impl ProducerReplay {
+    pub(super) fn new(
+        states: ProducerStates,
+        start_offset: i64,
+        now: Timestamp,
+        permit: Arc<()>,
+    ) -> Self {
+        Self { states, next_offset: start_offset.max(0), gaps_below: 0, now, permit }
+    }
+
+    /// Replays the next whole batches of the log: one, or a segment. Begin with the batch that
+    /// contains the log start offset. It verifies no checksums. O(batches).
+    ///
+    /// # Errors
+    /// [`Batch`](PartitionProducersError::Batch), [`Producer`](PartitionProducersError::Producer) or
+    /// [`Gap`](PartitionProducersError::Gap). The batches before the bad one are replayed.
+    pub fn push(&mut self, mut batches: &[u8]) -> Result<(), PartitionProducersError> {
+        while !batches.is_empty() {
+            let (records, rest) = RecordBatch::read_first(batches)?;
+            let batch = records.producer_batch()?;
+            self.check_gap(batch.base_offset)?;
+            self.states.replay(&batch, self.now)?;
+            self.states.forget_ended_transactions();
+            self.next_offset = self.next_offset.max(batch.last_offset + 1);
+            batches = rest;
+        }
+        Ok(())
+    }
+
+    /// Declares that the log may lack batches below `offset`, as after compaction or damage. The
+    /// load then cannot see that you leave one out there, whose retry would be stored twice. O(1).
+    pub const fn allow_gaps_below(&mut self, offset: i64) {
+        self.gaps_below = offset;
+    }
+
+    /// Fails if offsets are missing between the replayed batches and `until`.
+    fn check_gap(&self, until: i64) -> Result<(), PartitionProducersError> {
+        let from = self.next_offset.max(self.gaps_below);
+        if from < until { Err(PartitionProducersError::Gap { from, until }) } else { Ok(()) }
+    }
+
+    pub(super) fn finish(
+        mut self,
+        end_offset: i64,
+    ) -> Result<ProducerStates, PartitionProducersError> {
+        if end_offset < self.next_offset {
+            return Err(PartitionProducersError::EndOffset { end_offset, min: self.next_offset });
+        }
+        self.check_gap(end_offset)?;
+        self.states.set_map_end_offset(end_offset);
+        Ok(self.states)
+    }
+}
+
+impl ProducerStates {
+    /// A log or a leader may have markers. Their transactions would take memory for a last stable
+    /// offset, which `PartitionProducers` does not serve.
+    pub(super) fn forget_ended_transactions(&mut self) {
+        while self.next_completed().is_some() {
+            self.confirm_completed();
+        }
+        self.on_high_watermark(self.map_end_offset);
+    }
+}

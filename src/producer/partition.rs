@@ -1,0 +1,494 @@
+//! The idempotent producers of a partition: a batch's bytes go in, and a decision comes out.
+
+use alloc::sync::Arc;
+use core::mem;
+use core::ops::Range;
+use core::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+
+use super::append::Append;
+use super::batch::{Origin, ProducerBatch};
+use super::config::{ProducerConfig, ProducerConfigError};
+use super::connection::{BatchRejection, ClientBatch, RefusedTurns, Turn, error_or_unknown};
+use super::load::{PartitionProducersError, ProducerReplay};
+use super::states::ProducerStates;
+use super::validation::{FirstSequence, ProducerAppendError, ProducerVerdict};
+use crate::codec::{RecordBatch, RecordBatchError, set_offset_and_epoch};
+use crate::error_code::ErrorCode;
+use crate::events::warn;
+use crate::time::Timestamp;
+use crate::write_outcome::WriteOutcome;
+
+/// Kafka's `producer.id.expiration.check.interval.ms`.
+const EXPIRY_INTERVAL_MS: u64 = 600_000;
+/// The error for a failed write, and for each batch until the next load. Clients retry after it.
+const STORAGE_ERROR: ErrorCode = ErrorCode::KafkaStorageError;
+
+/// The idempotent producers of one partition. It decides whether a batch is written, and at which
+/// offsets. The records stay in the host's own log. [The module](super) begins with an example.
+///
+/// Keep one value for as long as the broker has the partition, also while that is offline, loads or
+/// follows. It remembers the batches that it has refused, through each load, so that no later batch
+/// overtakes them. If it is dropped with such refusals, their connections are closed at their next
+/// batch.
+///
+/// **It serves no transactions**, and rejects their batches with `INVALID_TXN_STATE`. A host with
+/// transactions changes to [`PartitionLog`](crate::broker::PartitionLog), and its log stays as it is.
+/// Snapshots, and storage that assigns offsets, need [`ProducerStates`].
+///
+/// # Mistakes of a host
+///
+/// The crate cannot see these:
+///
+/// | mistake | result |
+/// | --- | --- |
+/// | A producer id is assigned twice, as after a restart. | The second producer's batches count as duplicates, and are lost. |
+/// | Each request gets a new [`ProducerConnection`](super::ProducerConnection), a batch gets a retriable error before its `check`, or a connection's batches for one partition change their order. | A new producer's next batch overtakes the failed one, and librdkafka reports both as delivered. |
+/// | A write is reported as `Stored`, and is lost while its connection stays open. | Its records are lost. |
+/// | A write is reported as `NotStored`, and takes effect without moving the end offset that the host passes. | Its retry is stored twice. |
+/// | A write lands after the next load has begun, as that of a cancelled task can. | It overwrites an acknowledged batch, or its retry is stored twice. |
+/// | The log joins or splits batches. | After a load, a retry matches no batch. The client fails, or stores it twice. |
+/// | A response that waits for replication is sent after a truncation or a change of the leader. | Records that are gone are acknowledged, or overtaken. |
+#[derive(Debug)]
+pub struct PartitionProducers {
+    /// Unless it is loaded, it has only the config and the refusals.
+    states: ProducerStates,
+    phase: Phase,
+    write: Option<PendingWrite>,
+    /// The current write or load has the only other reference, so its drop shows in the count.
+    permit: Arc<()>,
+    refused_turns: RefusedTurns,
+    leader_epoch: i32,
+    expired_at: Timestamp,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// A load is under way if it holds the permit. Otherwise one is due, and no warning has said so.
+    Loading,
+    Loaded,
+    /// A load is due, and a warning has said so.
+    Unloaded,
+}
+
+#[derive(Debug)]
+struct PendingWrite {
+    append: Append,
+    /// `None` on a follower.
+    client: Option<(ProducerBatch, Turn)>,
+}
+
+/// What to do with a valid batch: the result of [`PartitionProducers::begin_write`].
+#[derive(Debug)]
+#[allow(clippy::exhaustive_enums, reason = "a host has to act on each")]
+#[must_use = "the batch is not stored yet, or its response needs these offsets"]
+pub enum BatchDecision {
+    /// Store its bytes, and then call [`finish_write`](PartitionProducers::finish_write).
+    Write(BatchWrite),
+    /// The log has the batch already. Respond as if it had been written at these offsets.
+    Duplicate(Range<i64>),
+    /// Another write is under way. Pass the batch again when that one is finished, and before any
+    /// later batch of its connection. A host that holds a lock through each write never gets this.
+    Busy(ClientBatch),
+}
+
+/// The permit for one write to a partition's log. It borrows nothing.
+///
+/// Dropping it counts as [`WriteOutcome::Unknown`]. But the write of a cancelled task can still land
+/// after the next load, and overwrite an acknowledged batch. So write in a task that is never
+/// cancelled.
+#[derive(Debug)]
+#[must_use = "pass it to `finish_write`, or the partition has to be loaded again"]
+pub struct BatchWrite {
+    bytes: Bytes,
+    offsets: Range<i64>,
+    permit: Arc<()>,
+}
+
+impl BatchWrite {
+    /// The bytes to append to the log, unchanged. They have their base offset and leader epoch.
+    pub const fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    /// The offsets that the write adds: from the log end offset before it to the one after it.
+    pub const fn offsets(&self) -> Range<i64> {
+        self.offsets.start..self.offsets.end
+    }
+}
+
+impl PartitionProducers {
+    /// A partition that [needs a load](Self::needs_load), even if its log is empty. Clients choose
+    /// the keys of its hash table, so `hash_seed` is a random number.
+    pub fn new(hash_seed: u64) -> Self {
+        // `Any` is safe, since each refusal is remembered or closes its connection.
+        let config = ProducerConfig::recommended().with_first_sequence(FirstSequence::Any);
+        Self {
+            states: ProducerStates::new(config.with_hash_seed(hash_seed)),
+            phase: Phase::Loading,
+            write: None,
+            permit: Arc::new(()),
+            refused_turns: RefusedTurns::default(),
+            leader_epoch: -1,
+            expired_at: Timestamp::from_millis(0),
+        }
+    }
+
+    /// Whether the host has to [begin a load](Self::begin_load): at first, and after an unknown
+    /// outcome, a dropped write or load, or an unexpected log end offset. O(1).
+    #[must_use]
+    pub fn needs_load(&self) -> bool {
+        (self.phase != Phase::Loaded || self.write.is_some()) && !self.is_permit_out()
+    }
+
+    /// Forgets the producers, and begins to load them from a log that starts at `start_offset`.
+    /// Call it also after a truncation. Until the load is finished, each batch gets
+    /// `KAFKA_STORAGE_ERROR`. O(producers).
+    ///
+    /// **No earlier write may still reach the storage**, not even one that has timed out.
+    ///
+    /// `now` is the current time. A log has no append times, so a producer of old records is kept
+    /// for only an hour after a load, and a later retry is stored twice.
+    ///
+    /// # Errors
+    /// [`Busy`](PartitionProducersError::Busy) during a write, which the load could miss.
+    pub fn begin_load(
+        &mut self,
+        start_offset: i64,
+        now: Timestamp,
+    ) -> Result<ProducerReplay, PartitionProducersError> {
+        self.check_no_write(now)?;
+        self.unload(now);
+        self.phase = Phase::Loading;
+        // An earlier load may have read batches that are gone.
+        self.permit = Arc::new(());
+        let states = ProducerStates::new(self.states.config.clone());
+        Ok(ProducerReplay::new(states, start_offset, now, Arc::clone(&self.permit)))
+    }
+
+    /// Ends a load that has replayed the log up to its end, `end_offset`. O(refusals).
+    ///
+    /// # Errors
+    /// [`Gap`](PartitionProducersError::Gap) or [`EndOffset`](PartitionProducersError::EndOffset) if
+    /// the batches end elsewhere. The partition then needs a load again.
+    /// [`Superseded`](PartitionProducersError::Superseded) changes nothing.
+    pub fn finish_load(
+        &mut self,
+        replay: ProducerReplay,
+        end_offset: i64,
+    ) -> Result<(), PartitionProducersError> {
+        if !Arc::ptr_eq(&replay.permit, &self.permit) {
+            return Err(PartitionProducersError::Superseded);
+        }
+        self.replace_states(replay.finish(end_offset)?);
+        self.phase = Phase::Loaded;
+        self.end_settled_turns();
+        Ok(())
+    }
+
+    /// Decides on a client's batch. `end_offset` is the end of the host's own log, and `now` the
+    /// current time. It copies the batch at most once. Otherwise O(1), apart from an
+    /// [expiration](Self::expire) every ten minutes.
+    ///
+    /// # Errors
+    /// `OUT_OF_ORDER_SEQUENCE_NUMBER`, `INVALID_PRODUCER_EPOCH`, `INVALID_RECORD` or
+    /// `INVALID_TXN_STATE` for a wrong batch. `KAFKA_STORAGE_ERROR` unless the partition is loaded up
+    /// to `end_offset`. The error of a [refused](Self::refuse) batch that this one would overtake.
+    pub fn begin_write(
+        &mut self,
+        batch: ClientBatch,
+        end_offset: i64,
+        now: Timestamp,
+    ) -> Result<BatchDecision, BatchRejection> {
+        // Nothing would end the transaction, or hide its records after an abort.
+        if batch.records().header().is_transactional {
+            return Err(batch.reject(ErrorCode::InvalidTxnState));
+        }
+        match self.prepare_write(end_offset, now) {
+            Ok(()) => {}
+            Err(PartitionProducersError::Busy) => return Ok(BatchDecision::Busy(batch)),
+            Err(_) => return Err(self.refuse(batch, STORAGE_ERROR, now)),
+        }
+        let (batch, bytes, turn) = self.admit(batch, end_offset, now)?;
+        let mut append = self.states.begin(Origin::Client);
+        match self.states.push(&mut append, &batch) {
+            Err(error) => Err(self.reject(turn, error)),
+            Ok(ProducerVerdict::Duplicate(original)) => {
+                turn.end();
+                Ok(BatchDecision::Duplicate(original.first_offset()..original.last_offset + 1))
+            }
+            Ok(ProducerVerdict::New | ProducerVerdict::NoProducer) => {
+                let mut bytes = BytesMut::from(bytes);
+                set_offset_and_epoch(&mut bytes, end_offset, self.leader_epoch);
+                let write = PendingWrite { append, client: Some((batch, turn)) };
+                Ok(BatchDecision::Write(self.issue_permit(write, bytes.freeze())))
+            }
+        }
+    }
+
+    /// Begins a follower's write of the batches that it has fetched. They keep their offsets, which
+    /// may have gaps. A partial batch at the end is left out. It copies nothing. O(bytes).
+    ///
+    /// # Errors
+    /// [`Busy`](PartitionProducersError::Busy), [`NotLoaded`](PartitionProducersError::NotLoaded), or
+    /// the error of a batch that is damaged or begins below `end_offset`. No batch is written then.
+    pub fn begin_replica_write(
+        &mut self,
+        batches: impl Into<Bytes>,
+        end_offset: i64,
+        now: Timestamp,
+    ) -> Result<BatchWrite, PartitionProducersError> {
+        self.prepare_write(end_offset, now)?;
+        let mut bytes = batches.into();
+        let mut append = self.states.begin(Origin::Replication);
+        let mut rest = &*bytes;
+        while !rest.is_empty() {
+            let (records, after) = match RecordBatch::read_first(rest) {
+                // Without one whole batch, the follower would fetch the same bytes for ever.
+                Err(RecordBatchError::Incomplete { .. }) if rest.len() < bytes.len() => break,
+                read => read?,
+            };
+            records.check_checksum()?;
+            let batch @ ProducerBatch { base_offset, last_offset, .. } =
+                records.producer_batch()?;
+            if base_offset < end_offset {
+                return Err(ProducerAppendError::Offsets { base_offset, last_offset }.into());
+            }
+            let _never_a_duplicate = self.states.push(&mut append, &batch)?;
+            rest = after;
+        }
+        bytes.truncate(bytes.len() - rest.len());
+        Ok(self.issue_permit(PendingWrite { append, client: None }, bytes))
+    }
+
+    /// Reports the outcome of a write, and returns its offsets. O(1) for each batch.
+    ///
+    /// After [`Unknown`](WriteOutcome::Unknown), the partition [needs a load](Self::needs_load).
+    ///
+    /// # Errors
+    /// `KAFKA_STORAGE_ERROR` unless the write is stored: the batch is [refused](Self::refuse). Below
+    /// version 4 of `Produce`, clients do not know that code, so send `NOT_LEADER_OR_FOLLOWER`.
+    pub fn finish_write(
+        &mut self,
+        write: BatchWrite,
+        outcome: WriteOutcome,
+        now: Timestamp,
+    ) -> Result<Range<i64>, BatchRejection> {
+        let Some(PendingWrite { append, client }) =
+            self.write.take_if(|_| Arc::ptr_eq(&write.permit, &self.permit))
+        else {
+            // Its own partition sees a dropped permit. This one must not start a chain of loads.
+            warn!(
+                host_must = "keep one PartitionProducers for each partition",
+                "A write was finished by a value that has not begun it, and counts as failed."
+            );
+            return Err(BatchRejection::Respond(STORAGE_ERROR));
+        };
+        if outcome == WriteOutcome::Stored && self.states.commit(append, now).is_ok() {
+            match client {
+                Some((_, turn)) => turn.end(),
+                None => self.states.forget_ended_transactions(),
+            }
+            self.end_settled_turns();
+            return Ok(write.offsets);
+        }
+        if outcome != WriteOutcome::NotStored {
+            warn!(
+                waits_for = "PartitionProducers::begin_load",
+                offset = write.offsets.start,
+                "The outcome of a write is unknown. The partition accepts nothing until it is \
+                 loaded again."
+            );
+            self.unload(now);
+        }
+        Err(self.refuse_write(client, now))
+    }
+
+    /// Rejects a batch for a reason of the host, as on a follower or while the partition is offline.
+    /// If clients retry after `code`, the producer's later batches get it too, until this one is
+    /// stored. The connection's other partitions go on. O(log refusals).
+    ///
+    /// The result is [`Close`](BatchRejection::Close) only if the connection has had a failure that
+    /// no partition remembers, or beyond [the limit on refusals](super#refusals).
+    pub fn refuse(
+        &mut self,
+        batch: ClientBatch,
+        code: ErrorCode,
+        now: Timestamp,
+    ) -> BatchRejection {
+        let code = error_or_unknown(code);
+        match self.admit(batch, 0, now) {
+            Ok((batch, _, turn)) => {
+                let error = self.states.refuse(&batch, code, now);
+                self.reject(turn, error)
+            }
+            Err(rejection) => rejection,
+        }
+    }
+
+    /// Removes the producers that have expired, and returns their number. Writes do that every ten
+    /// minutes, so this call only frees the memory of an idle partition. During a write it does
+    /// nothing. O(producers).
+    pub fn expire(&mut self, now: Timestamp) -> usize {
+        // An expiration would make the commit of that write fail.
+        if self.check_no_write(now).is_err() {
+            return 0;
+        }
+        self.expired_at = now;
+        let expired = self.states.expire(now);
+        self.end_settled_turns();
+        expired
+    }
+
+    /// Sets the leader epoch that the next batches of clients are stored with. It is -1 at first,
+    /// which means none.
+    pub const fn set_leader_epoch(&mut self, leader_epoch: i32) {
+        self.leader_epoch = leader_epoch;
+    }
+
+    /// Sets how long an idle producer is kept: a day by default. A later retry is stored twice.
+    ///
+    /// # Errors
+    /// [`ProducerConfigError::OutOfRange`] below a millisecond.
+    pub fn set_expiration(&mut self, expiration: Duration) -> Result<(), ProducerConfigError> {
+        let config = self.states.config.clone().with_expiration(expiration);
+        config.validate()?;
+        self.states.reconfigure(config);
+        Ok(())
+    }
+
+    /// Sets the [limit on producers](ProducerConfig::with_producers_max): 100,000 by default, which
+    /// take about 20 MB. Beyond it, those that have been idle for longest are evicted.
+    ///
+    /// # Errors
+    /// [`ProducerConfigError::OutOfRange`] for 0.
+    pub fn set_producers_max(&mut self, producers: u32) -> Result<(), ProducerConfigError> {
+        self.states.reconfigure(self.states.config.clone().with_producers_max(producers)?);
+        Ok(())
+    }
+
+    fn is_permit_out(&self) -> bool {
+        Arc::strong_count(&self.permit) > 1
+    }
+
+    fn issue_permit(&mut self, write: PendingWrite, bytes: Bytes) -> BatchWrite {
+        let start = self.states.map_end_offset();
+        let offsets = start..write.append.end_offset().unwrap_or(start);
+        self.write = Some(write);
+        BatchWrite { bytes, offsets, permit: Arc::clone(&self.permit) }
+    }
+
+    /// Fails during a write. One whose permit was dropped ends here, with an unknown outcome.
+    fn check_no_write(&mut self, now: Timestamp) -> Result<(), PartitionProducersError> {
+        if self.write.is_none() {
+            return Ok(());
+        }
+        if self.is_permit_out() {
+            return Err(PartitionProducersError::Busy);
+        }
+        warn!(
+            host_must = "PartitionProducers::finish_write",
+            "A write was dropped, as by a cancelled task. The partition accepts nothing until it \
+             is loaded again. If that write lands later, it can overwrite acknowledged records."
+        );
+        self.unload(now);
+        Ok(())
+    }
+
+    /// Fails unless a write may begin at `end_offset`.
+    fn prepare_write(
+        &mut self,
+        end_offset: i64,
+        now: Timestamp,
+    ) -> Result<(), PartitionProducersError> {
+        self.check_no_write(now)?;
+        let expected = self.states.map_end_offset();
+        if self.phase == Phase::Loaded && end_offset != expected {
+            warn!(
+                host_must = "PartitionProducers::begin_load",
+                end_offset,
+                expected,
+                "The log does not end where its reported writes do. The partition accepts nothing \
+                 until it is loaded again."
+            );
+            self.unload(now);
+        } else if self.phase == Phase::Loading && !self.is_permit_out() {
+            warn!(
+                waits_for = "PartitionProducers::begin_load",
+                "The partition accepts nothing until it is loaded."
+            );
+            self.phase = Phase::Unloaded;
+        }
+        if self.phase != Phase::Loaded {
+            return Err(PartitionProducersError::NotLoaded);
+        }
+        if now.millis_since(self.expired_at).unsigned_abs() >= EXPIRY_INTERVAL_MS {
+            self.expire(now);
+        }
+        Ok(())
+    }
+
+    /// Takes a batch apart, unless it would overtake an earlier one.
+    fn admit(
+        &mut self,
+        client: ClientBatch,
+        base_offset: i64,
+        now: Timestamp,
+    ) -> Result<(ProducerBatch, Bytes, Turn), BatchRejection> {
+        // An earlier batch may have failed while this one waited for the host's lock.
+        client.turn.check()?;
+        let batch = match client.records().producer_batch_at(base_offset) {
+            Ok(batch) => batch,
+            Err(error) => return Err(client.reject(error.code())),
+        };
+        match self.states.check_order(&batch, now) {
+            Ok(()) => Ok((batch, client.bytes, client.turn)),
+            Err(error) => Err(self.reject(client.turn, error)),
+        }
+    }
+
+    fn reject(&mut self, turn: Turn, error: ProducerAppendError) -> BatchRejection {
+        // The state remembers neither of the first two, so their turns are dropped and leave a gap.
+        match error {
+            ProducerAppendError::TooManyRefusals { .. } => return BatchRejection::Close,
+            ProducerAppendError::Refused { code: ErrorCode::CorruptMessage } => drop(turn),
+            _ if error.code().is_retriable() => self.refused_turns.insert(turn),
+            _ => turn.end(),
+        }
+        BatchRejection::Respond(error.code())
+    }
+
+    fn refuse_write(
+        &mut self,
+        client: Option<(ProducerBatch, Turn)>,
+        now: Timestamp,
+    ) -> BatchRejection {
+        let Some((batch, turn)) = client else { return BatchRejection::Respond(STORAGE_ERROR) };
+        let error = self.states.refuse(&batch, STORAGE_ERROR, now);
+        self.reject(turn, error)
+    }
+
+    fn end_settled_turns(&mut self) {
+        if self.states.refusals.is_empty() {
+            self.refused_turns.end_all();
+        }
+    }
+
+    /// Forgets the producers. They may have batches that the log has lost, and the refusal of such a
+    /// batch would count as settled.
+    fn unload(&mut self, now: Timestamp) {
+        self.replace_states(ProducerStates::new(self.states.config.clone()));
+        self.phase = Phase::Unloaded;
+        if let Some(dropped) = self.write.take() {
+            let _nobody_waits = self.refuse_write(dropped.client, now);
+        }
+    }
+
+    /// Keeps the config and the refusals.
+    fn replace_states(&mut self, states: ProducerStates) {
+        let former = mem::replace(&mut self.states, states);
+        self.states.reconfigure(former.config);
+        self.states.inherit_refusals(former.refusals);
+    }
+}
