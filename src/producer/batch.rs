@@ -113,9 +113,7 @@ impl ProducerBatch {
     /// The last offset minus the base offset, if both are valid.
     #[inline]
     pub(super) fn offset_delta(&self) -> Option<i32> {
-        let delta = self.last_offset.checked_sub(self.base_offset)?;
-        let is_valid = self.base_offset >= 0 && self.last_offset < i64::MAX && delta >= 0;
-        i32::try_from(delta).ok().filter(|_| is_valid)
+        offset_delta(self.base_offset, self.last_offset)
     }
 
     /// Whether the batch belongs to a transaction, as data or as its marker.
@@ -138,6 +136,14 @@ impl ProducerBatch {
             _ => NO_SEQUENCE,
         }
     }
+}
+
+/// The last offset delta of a batch with these offsets; `None` if no batch can have them.
+#[inline]
+pub(super) fn offset_delta(base_offset: i64, last_offset: i64) -> Option<i32> {
+    let delta = last_offset.checked_sub(base_offset)?;
+    let is_valid = base_offset >= 0 && last_offset < i64::MAX && delta >= 0;
+    i32::try_from(delta).ok().filter(|_| is_valid)
 }
 
 /// The highest sequence number. The next sequence number wraps around to 0.

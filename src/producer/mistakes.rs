@@ -42,6 +42,7 @@ pub(super) struct Mistakes {
     unconfirmed_since: Option<(i64, Timestamp)>,
     warned_of_coverage: Flag,
     warned_of_truncation: Flag,
+    warned_of_end_offset: Flag,
     warned_of_order: Flag,
     warned_of_expiry: Flag,
     warned_of_confirmation: Flag,
@@ -112,6 +113,19 @@ impl ProducerStates {
                 "The producer state has batches that the log has lost, so their retries are \
                  acknowledged and not stored. After a truncation, rebuild the state, or replay the \
                  log into a new one."
+            );
+        }
+    }
+
+    /// Warns if the host reports a log end offset below the batches that the state has.
+    pub(super) fn warn_if_below_batches(&self, end_offset: i64) {
+        if end_offset < self.seen_end_offset && self.mistakes.warned_of_end_offset.set() {
+            warn!(
+                host_must = "ProducerStates::set_map_end_offset",
+                end_offset,
+                batches_end_offset = self.seen_end_offset,
+                "The log end offset is below the end of the log's batches, so the next batch \
+                 overlaps them. Pass the last offset of the last batch plus one."
             );
         }
     }

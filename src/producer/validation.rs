@@ -6,6 +6,7 @@ use thiserror::Error;
 
 use super::batch::{
     Content, EndMarker, NO_SEQUENCE, Origin, ProducerBatch, compare, follows, last_sequence,
+    offset_delta,
 };
 use super::entry::{CachedBatch, NO_EPOCH, ProducerEntry};
 use super::verification::{Guard, Verification};
@@ -387,8 +388,16 @@ const fn check_marker_epoch(
 #[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum ProducerAppendError {
-    /// The offsets are negative, decrease, or span more than the maximum offset delta of a batch.
-    #[error("a batch from offset {base_offset} to {last_offset} is not possible here")]
+    /// The offsets are negative, decrease, or span more than the maximum offset delta of a batch. Or
+    /// the batch overlaps earlier ones.
+    #[error(
+        "a batch from offset {base_offset} to {last_offset} {}",
+        if offset_delta(*base_offset, *last_offset).is_some() {
+            "overlaps offsets that the log already has"
+        } else {
+            "is not possible here"
+        }
+    )]
     Offsets { base_offset: i64, last_offset: i64 },
     /// A client's batch has a producer but no sequence, or the sequence is below -1.
     #[error("producer {producer_id} sent base sequence {base_sequence}")]

@@ -195,3 +195,28 @@ fn the_recommended_config_bounds_the_producers_and_their_memory() {
     states.replay(&data_batch(100_000, 0, 0, 0, 100_000), NOW).unwrap();
     assert!(states.producer_count() <= 100_000 && states.producer(100_000).is_some());
 }
+
+#[test]
+#[cfg(feature = "std")]
+fn a_log_end_offset_below_the_replay_gets_a_warning_and_its_overlap_is_named() {
+    let now = Timestamp::from_millis(1_000);
+    let at = |base_offset| ProducerBatch {
+        producer_id: 7,
+        producer_epoch: 0,
+        base_offset,
+        last_offset: base_offset + 9,
+        content: Content::Data { base_sequence: 0, max_timestamp: now, is_transactional: false },
+        position: None,
+    };
+    let mut states = ProducerStates::new(ProducerConfig::recommended());
+    states.replay(&at(0), now).unwrap();
+    let overlap = states.replay(&at(9), now).unwrap_err().to_string();
+    assert_eq!(overlap, "a batch from offset 9 to 18 overlaps offsets that the log already has");
+    let negative = ProducerAppendError::Offsets { base_offset: -1, last_offset: 8 };
+    assert_eq!(negative.to_string(), "a batch from offset -1 to 8 is not possible here");
+
+    for (offset, warnings) in [(20, 0), (10, 0), (9, 1), (8, 0)] {
+        let ((), mistakes) = crate::events::host_mistakes(|| states.set_map_end_offset(offset));
+        assert_eq!(mistakes, vec!["ProducerStates::set_map_end_offset"; warnings], "{offset}");
+    }
+}
