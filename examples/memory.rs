@@ -4,9 +4,8 @@
 //! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest takes
 //! from the crate only its versions of `bytes` and `kafka-protocol`.
 //!
-//! It leaves out step 11 of `docs/modules/producer.md`, the call of `expire`, so each partition
-//! keeps up to 100,000 idle producers. A fetch gets one batch of each partition, whatever its byte
-//! limits are. A restart loses all records.
+//! It never calls `expire`, so a partition that gets no more batches keeps its producers. It does not
+//! decompress, so it refuses to look for a time inside a compressed batch. A restart loses all records.
 //!
 //! `cargo run --example memory --features wire -- PORT [PORT THAT CLIENTS ARE SENT TO]`
 
@@ -15,12 +14,14 @@
 // [
 use kafka_coordination::fetch::{CacheConfig, FetchCache, PartitionRead};
 use kafka_coordination::producer::{
-    FirstSequence, Origin, ProducerAppendError, ProducerConfig, ProducerStates, ProducerVerdict,
-    RecordBatch, RecordBatchError,
+    BatchDecision, BatchRejection, PartitionProducers, PartitionProducersError, ProducerConnection,
+    RecordBatch,
 };
 use kafka_coordination::wire::fetch::{FetchSender, ResponseBuilder, with_request};
 use kafka_coordination::wire::{Preamble, decode_request, encode_response};
-use kafka_coordination::{Clock, ErrorCode, SystemClock, TopicId, TopicName};
+use kafka_coordination::{
+    Clock, ErrorCode, SystemClock, Timestamp, TopicId, TopicName, WriteOutcome,
+};
 // ]
 
 use kafka_coordination::wire::bytes::{Bytes, BytesMut};
@@ -53,56 +54,78 @@ const PARTITIONS: i32 = 3;
 /// `Metadata`, `ApiVersions` and `InitProducerId`.
 const API_VERSIONS: [[i16; 3]; 6] =
     [[0, 3, 12], [1, 4, 17], [2, 1, 9], [3, 0, 12], [18, 0, 4], [22, 0, 4]];
+/// The times with which `ListOffsets` asks for the ends of a log.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
 
 struct Log {
     end: i64,
     /// Record batches, keyed by their last offset plus one.
     batches: BTreeMap<i64, Bytes>,
     // [
-    producers: ProducerStates,
+    producers: PartitionProducers,
     // ]
 }
 
 impl Default for Log {
     fn default() -> Self {
-        // [
-        // `Any` is safe because `append` closes the connection for a missing partition.
-        let config = ProducerConfig::recommended().with_first_sequence(FirstSequence::Any);
-        // ]
         Self {
             end: 0,
             batches: BTreeMap::new(),
             // [
-            producers: ProducerStates::new(config.with_hash_seed(rand::random())),
+            producers: PartitionProducers::new(rand::random()),
             // ]
         }
     }
 }
 
-/// Why a batch is not stored.
-#[derive(Debug, PartialEq)]
-enum Rejection {
-    Respond(ErrorCode),
-    Disconnect,
-}
-
-// [
-impl From<RecordBatchError> for Rejection {
-    fn from(error: RecordBatchError) -> Self {
-        Self::Respond(error.code())
+impl Log {
+    // [
+    fn load(&mut self, now: Timestamp) -> Result<(), PartitionProducersError> {
+        let mut replay = self.producers.begin_load(0, now)?;
+        self.batches.values().try_for_each(|batch| replay.push(batch))?;
+        self.producers.finish_load(replay, self.end)
     }
-}
+    // ]
 
-impl From<ProducerAppendError> for Rejection {
-    fn from(error: ProducerAppendError) -> Self {
-        match error {
-            // The log has no room to remember the refusal, so the next batch could overtake this one.
-            ProducerAppendError::TooManyRefusals { .. } => Self::Disconnect,
-            _ => Self::Respond(error.code()),
+    /// Reads whole batches, from the one that contains `offset`. The first batch of a response may
+    /// exceed `max_bytes`, or a large one would stall its consumer.
+    fn read(&self, offset: i64, max_bytes: usize, is_first: bool) -> Bytes {
+        let mut records = Vec::new();
+        for (_, batch) in self.batches.range(offset + 1..) {
+            if records.len() + batch.len() > max_bytes && !(is_first && records.is_empty()) {
+                break;
+            }
+            records.extend_from_slice(batch);
         }
+        records.into()
+    }
+
+    /// The offset and the timestamp for `ListOffsets`: an end of the log, or the first record at or
+    /// after `time`.
+    fn list_offset(&self, time: i64) -> Result<(i64, i64), ErrorCode> {
+        match time {
+            LATEST => return Ok((self.end, -1)),
+            EARLIEST => return Ok((0, -1)),
+            ..0 => return Err(ErrorCode::UnsupportedVersion),
+            _ => {}
+        }
+        for bytes in self.batches.values() {
+            let batch = RecordBatch::read(bytes)?;
+            if batch.header().max_timestamp.as_millis() < time {
+                continue;
+            }
+            for record in batch.records().map_err(|_| ErrorCode::UnsupportedCompressionType)? {
+                let record = record?;
+                if record.timestamp.as_millis() >= time {
+                    let offset = batch.header().base_offset + i64::from(record.offset_delta);
+                    return Ok((offset, record.timestamp.as_millis()));
+                }
+            }
+        }
+        Ok((-1, -1))
     }
 }
-// ]
 
 struct Broker {
     port: i32,
@@ -133,82 +156,79 @@ impl Default for Broker {
 }
 
 impl Broker {
-    fn append(&mut self, topic: &TopicName, index: i32, batch: &Bytes) -> Result<i64, Rejection> {
+    /// Returns the base offset.
+    fn append(
+        &mut self,
+        connection: &ProducerConnection,
+        topic: &TopicName,
+        index: i32,
+        bytes: Bytes,
+    ) -> Result<i64, BatchRejection> {
         // [
-        let records = RecordBatch::read(batch)?;
-        records.check_checksum()?;
-        records.check_from_client()?;
-        // Consumers would take it for a marker. `push` rejects it only if it has a producer id.
-        if records.header().is_control {
-            return Err(Rejection::Respond(ErrorCode::InvalidRecord));
-        }
-        // ]
+        let batch = connection.check(bytes)?;
         if !(0..PARTITIONS).contains(&index) {
-            // [
-            // No state could keep the producer's next batch from overtaking this one.
-            if records.header().producer_id >= 0 {
-                return Err(Rejection::Disconnect);
-            }
-            // ]
-            return Err(Rejection::Respond(ErrorCode::UnknownTopicOrPartition));
+            return Err(batch.reject(ErrorCode::UnknownTopicOrPartition));
         }
-        // A batch that is refused for its unknown topic could be overtaken by the next.
         let log = self.logs.entry((topic.clone(), index)).or_default();
-        let base_offset = log.end;
-        // [
-        let incoming = records.producer_batch_at(base_offset)?;
         let now = self.clock.timestamp();
-        log.producers.check_order(&incoming, now)?;
-        let mut append = log.producers.append(Origin::Client);
-        if let ProducerVerdict::Duplicate(original) = append.push(&incoming)? {
-            return Ok(original.first_offset());
+        if log.producers.needs_load()
+            && let Err(error) = log.load(now)
+        {
+            eprintln!("a partition cannot be loaded: {error}");
         }
+        let offsets = match log.producers.begin_write(batch, log.end, now)? {
+            BatchDecision::Write(write) => {
+                log.end = write.offsets().end;
+                log.batches.insert(log.end, write.bytes().clone());
+                log.producers.finish_write(write, WriteOutcome::Stored, now)?
+            }
+            BatchDecision::Duplicate(offsets) => offsets,
+            BatchDecision::Busy(_) => unreachable!("the lock is held through each write"),
+        };
+        Ok(offsets.start)
         // ]
-        let mut stored = Vec::new();
-        if stored.try_reserve_exact(batch.len()).is_err() {
-            // [
-            return Err(log.producers.refuse(&incoming, ErrorCode::KafkaStorageError, now).into());
-            // ]
-        }
-        stored.extend(base_offset.to_be_bytes());
-        stored.extend(batch.get(8..).unwrap_or_default());
-        // [
-        append.commit(now);
-        log.end = incoming.last_offset + 1;
-        // ]
-        log.batches.insert(log.end, stored.into());
-        Ok(base_offset)
     }
 
     /// Returns `None` if the connection is to be closed.
-    fn produce(&mut self, request: &ProduceRequest) -> Option<ProduceResponse> {
+    fn produce(
+        &mut self,
+        connection: &ProducerConnection,
+        request: &ProduceRequest,
+    ) -> Option<ProduceResponse> {
+        let mut has_error = false;
         let responses = request.topic_data.iter().map(|topic| {
             let partitions = topic.partition_data.iter().map(|partition| {
                 let batch = partition.records.clone().unwrap_or_default();
                 let response = PartitionProduceResponse::default().with_index(partition.index);
-                match self.append(&name(&topic.name), partition.index, &batch) {
-                    Ok(base_offset) => Some(response.with_base_offset(base_offset)),
-                    Err(Rejection::Respond(error)) => {
+                match self.append(connection, &name(&topic.name), partition.index, batch) {
+                    Ok(offset) => Some(response.with_base_offset(offset).with_log_start_offset(0)),
+                    Err(BatchRejection::Respond(error)) => {
+                        has_error = true;
                         Some(response.with_error_code(error.code()).with_base_offset(-1))
                     }
-                    Err(Rejection::Disconnect) => None,
+                    Err(BatchRejection::Close) => None,
                 }
             });
             let partitions = partitions.collect::<Option<_>>()?;
             let response = TopicProduceResponse::default().with_name(topic.name.clone());
             Some(response.with_partition_responses(partitions))
         });
-        Some(ProduceResponse::default().with_responses(responses.collect::<Option<_>>()?))
+        let response = ProduceResponse::default().with_responses(responses.collect::<Option<_>>()?);
+        // Without a response, only a closed connection tells the client of an error.
+        (request.acks != 0 || !has_error).then_some(response)
     }
 
     fn list_offsets(&self, request: &ListOffsetsRequest) -> ListOffsetsResponse {
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|requested| {
-                let log = self.logs.get(&(name(&topic.name), requested.partition_index));
-                let end = log.map_or(0, |log| log.end);
-                ListOffsetsPartitionResponse::default()
-                    .with_partition_index(requested.partition_index)
-                    .with_offset(if requested.timestamp == -2 { 0 } else { end })
+                let index = requested.partition_index;
+                let log = self.logs.get(&(name(&topic.name), index));
+                let log = log.ok_or(ErrorCode::UnknownTopicOrPartition);
+                let response = ListOffsetsPartitionResponse::default().with_partition_index(index);
+                match log.and_then(|log| log.list_offset(requested.timestamp)) {
+                    Ok((offset, time)) => response.with_offset(offset).with_timestamp(time),
+                    Err(error) => response.with_error_code(error.code()),
+                }
             });
             let partitions = partitions.collect();
             ListOffsetsTopicResponse::default()
@@ -292,26 +312,31 @@ fn fetch(shared: &SharedBroker, request: &FetchRequest, version: i16) -> FetchRe
                 Ok(log) => log,
                 Err(error) => {
                     reads.push(PartitionRead::failed(requested.slot, error));
-                    fetched.push((requested.topic_id, topic, data.with_error_code(error.code())));
+                    let data = data.with_error_code(error.code()).with_high_watermark(-1);
+                    fetched.push((requested.topic_id, topic, data));
                     continue;
                 }
             };
-            let records = log.batches.range(offset + 1..).next();
-            let records = records.map(|(_, batch)| batch.clone()).unwrap_or_default();
+            let room = byte_count(request.max_bytes).saturating_sub(size);
+            let records =
+                log.read(offset, room.min(byte_count(requested.params.max_bytes)), size == 0);
             size += records.len();
             let read = PartitionRead::new(requested.slot, log.end, 0);
-            reads.push(read.with_records(records.len().try_into().unwrap_or(u32::MAX)));
+            reads.push(if records.is_empty() && offset < log.end {
+                // A byte limit has withheld the records.
+                read.with_revisit()
+            } else {
+                read.with_records(records.len().try_into().unwrap_or(u32::MAX))
+            });
             let data = data.with_high_watermark(log.end).with_last_stable_offset(log.end);
+            let data = data.with_log_start_offset(0);
             fetched.push((requested.topic_id, topic, data.with_records(Some(records))));
         }
         // An error goes out at once. A context with an error has no partitions.
         let may_wait = context.partition_count() > 0 && reads.iter().all(|it| it.error().is_none());
         // ]
         let time_left = deadline.saturating_duration_since(Instant::now());
-        if may_wait
-            && size < usize::try_from(request.min_bytes).unwrap_or(0)
-            && !time_left.is_zero()
-        {
+        if may_wait && size < byte_count(request.min_bytes) && !time_left.is_zero() {
             broker =
                 shared.1.wait_timeout(broker, time_left).unwrap_or_else(PoisonError::into_inner).0;
             continue;
@@ -329,11 +354,16 @@ fn fetch(shared: &SharedBroker, request: &FetchRequest, version: i16) -> FetchRe
     }
 }
 
-fn respond(shared: &SharedBroker, request: RequestKind, version: i16) -> Option<ResponseKind> {
+fn respond(
+    shared: &SharedBroker,
+    connection: &ProducerConnection,
+    request: RequestKind,
+    version: i16,
+) -> Option<ResponseKind> {
     let broker = || shared.0.lock().unwrap_or_else(PoisonError::into_inner);
     Some(match request {
         RequestKind::Produce(request) => {
-            let response = broker().produce(&request);
+            let response = broker().produce(connection, &request);
             shared.1.notify_all();
             response?.into()
         }
@@ -365,6 +395,9 @@ fn respond(shared: &SharedBroker, request: RequestKind, version: i16) -> Option<
 
 /// Handles one request after the other, until the client disconnects or sends an invalid one.
 fn serve(shared: &SharedBroker, mut client: TcpStream) -> Result<(), Box<dyn Error>> {
+    // [
+    let connection = ProducerConnection::new();
+    // ]
     loop {
         let mut length = [0; 4];
         client.read_exact(&mut length)?;
@@ -376,7 +409,13 @@ fn serve(shared: &SharedBroker, mut client: TcpStream) -> Result<(), Box<dyn Err
         let header = Preamble::read(&request)?;
         let (_, request) = decode_request(request)?;
         // ]
-        let response = respond(shared, request, header.api_version).ok_or("no response")?;
+        let has_no_acks = matches!(&request, RequestKind::Produce(it) if it.acks == 0);
+        let response =
+            respond(shared, &connection, request, header.api_version).ok_or("no response")?;
+        // A client takes a response that it does not expect for an error, and drops its records.
+        if has_no_acks {
+            continue;
+        }
         let mut bytes = BytesMut::new();
         // [
         encode_response(header, &response, &mut bytes)?;
@@ -413,16 +452,24 @@ fn name(topic: &str) -> TopicName {
     TopicName::from(topic)
 }
 
+fn byte_count(field: i32) -> usize {
+    field.try_into().unwrap_or(0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kafka_coordination::Timestamp;
     use kafka_coordination::producer::{BatchHeader, encode_records};
+    use kafka_coordination::wire::bytes::Buf;
     use kafka_coordination::wire::kafka_protocol::messages;
     use kafka_coordination::wire::kafka_protocol::messages::fetch_request::{
         FetchPartition, FetchTopic,
     };
     use kafka_coordination::wire::kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+    use kafka_coordination::wire::kafka_protocol::messages::produce_request::{
+        PartitionProduceData, TopicProduceData,
+    };
+    use kafka_coordination::wire::kafka_protocol::protocol::Encodable;
 
     fn create(broker: &mut Broker, topic: &'static str) -> Option<TopicId> {
         let topic = messages::TopicName(topic.into());
@@ -456,8 +503,8 @@ mod tests {
         encode_records(header, [(&b"k"[..], Some(&b"v"[..]))]).unwrap()
     }
 
-    fn append(broker: &mut Broker, index: i32, batch: Vec<u8>) -> Result<i64, Rejection> {
-        broker.append(&name("orders"), index, &batch.into())
+    fn append(broker: &mut Broker, index: i32, batch: Vec<u8>) -> Result<i64, BatchRejection> {
+        broker.append(&ProducerConnection::new(), &name("orders"), index, batch.into())
     }
 
     #[test]
@@ -466,7 +513,7 @@ mod tests {
             let shared = SharedBroker::default();
             [(); 2].map(|()| {
                 let request = messages::InitProducerIdRequest::default().into();
-                match respond(&shared, request, 4) {
+                match respond(&shared, &ProducerConnection::new(), request, 4) {
                     Some(ResponseKind::InitProducerId(response)) => response.producer_id.0,
                     other => panic!("{other:?}"),
                 }
@@ -486,8 +533,61 @@ mod tests {
         let broker = &mut Broker::default();
         let mut damaged = batch(7, 0);
         *damaged.iter_mut().nth_back(1).unwrap() ^= 1;
-        assert_eq!(append(broker, 0, damaged), Err(Rejection::Respond(ErrorCode::CorruptMessage)));
+        assert_eq!(
+            append(broker, 0, damaged),
+            Err(BatchRejection::Respond(ErrorCode::CorruptMessage))
+        );
         assert_eq!(append(broker, 0, batch(8, 0)), Ok(0));
+    }
+
+    /// Sends a `Produce` request for each batch on one connection, with its index as the correlation
+    /// id. Returns those of the responses, and the end of the log.
+    fn produce_all(batches: &[(i16, Vec<u8>)]) -> (Vec<i32>, i64) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let mut requests = Vec::new();
+        for (id, (acks, batch)) in (0..).zip(batches) {
+            let data = PartitionProduceData::default().with_records(Some(batch.clone().into()));
+            let topic = TopicProduceData::default().with_name(messages::TopicName("orders".into()));
+            let topics = vec![topic.with_partition_data(vec![data])];
+            let mut bytes = BytesMut::new();
+            let header = messages::RequestHeader::default().with_request_api_version(3);
+            header.with_correlation_id(id).encode(&mut bytes, 1).unwrap();
+            let request = ProduceRequest::default().with_acks(*acks).with_topic_data(topics);
+            request.encode(&mut bytes, 3).unwrap();
+            requests.extend(u32::try_from(bytes.len()).unwrap().to_be_bytes());
+            requests.extend(bytes);
+        }
+        client.write_all(&requests).unwrap();
+        client.shutdown(std::net::Shutdown::Write).unwrap();
+        let shared = SharedBroker::default();
+        serve(&shared, listener.accept().unwrap().0).unwrap_err();
+
+        let mut responses = Vec::new();
+        client.read_to_end(&mut responses).unwrap();
+        let (mut rest, mut ids) = (Bytes::from(responses), Vec::new());
+        while let Ok(length) = rest.try_get_u32() {
+            ids.push(rest.split_to(length.try_into().unwrap()).get_i32());
+        }
+        (ids, shared.0.lock().unwrap().logs.values().map(|it| it.end).sum())
+    }
+
+    #[test]
+    fn no_batch_overtakes_a_damaged_one() {
+        let mut damaged = batch(7, 0);
+        *damaged.last_mut().unwrap() ^= 1;
+        assert_eq!(produce_all(&[(-1, damaged), (-1, batch(7, 1))]), (vec![0], 0));
+    }
+
+    #[test]
+    fn a_request_without_acks_gets_no_response_and_its_error_closes_the_connection() {
+        let plain = batch(-1, 0);
+        let batches = [(0, plain.clone()), (1, plain), (0, Vec::new())];
+        assert_eq!(produce_all(&batches), (vec![1], 2));
+        let request = ProduceRequest::default().with_topic_data(vec![
+            TopicProduceData::default().with_partition_data(vec![PartitionProduceData::default()]),
+        ]);
+        assert_eq!(Broker::default().produce(&ProducerConnection::new(), &request), None);
     }
 
     #[test]
@@ -495,16 +595,50 @@ mod tests {
         let header =
             BatchHeader { is_control: true, ..BatchHeader::new(Timestamp::from_millis(1)) };
         let batch = encode_records(header, [(&b"k"[..], None)]).unwrap();
-        let invalid = Rejection::Respond(ErrorCode::InvalidRecord);
+        let invalid = BatchRejection::Respond(ErrorCode::InvalidRecord);
         assert_eq!(append(&mut Broker::default(), 0, batch), Err(invalid));
     }
 
     #[test]
     fn a_missing_partition_gives_an_error_or_closes_the_connection_of_an_idempotent_producer() {
         let broker = &mut Broker::default();
-        let unknown = Rejection::Respond(ErrorCode::UnknownTopicOrPartition);
+        let unknown = BatchRejection::Respond(ErrorCode::UnknownTopicOrPartition);
         assert_eq!(append(broker, PARTITIONS, batch(-1, 0)), Err(unknown));
-        assert_eq!(append(broker, PARTITIONS, batch(7, 0)), Err(Rejection::Disconnect));
+        assert_eq!(append(broker, PARTITIONS, batch(7, 0)), Err(BatchRejection::Close));
+    }
+
+    #[test]
+    fn a_fetch_keeps_its_byte_limits_apart_from_its_first_batch() {
+        let mut broker = Broker::default();
+        for index in [0, 0, 0, 1, 1, 1] {
+            append(&mut broker, index, batch(-1, 0)).unwrap();
+        }
+        let (shared, size) = ((Mutex::new(broker), Condvar::new()), batch(-1, 0).len());
+        let limit = |batches: usize| i32::try_from(batches * size).unwrap();
+        for (total, each, expected) in [(0, 9, [1, 0]), (9, 0, [1, 0]), (3, 2, [2, 1])] {
+            let partition = FetchPartition::default().with_partition_max_bytes(limit(each));
+            let partitions = [0, 1].map(|index| partition.clone().with_partition(index));
+            let topic = FetchTopic::default().with_topic(messages::TopicName("orders".into()));
+            let topics = vec![topic.with_partitions(partitions.into())];
+            let request = FetchRequest::default().with_max_bytes(limit(total)).with_topics(topics);
+            let response = fetch(&shared, &request, 12);
+            let fetched = response.responses.iter().flat_map(|it| &it.partitions);
+            let counts = fetched.map(|it| it.records.as_ref().unwrap().len() / size);
+            assert_eq!(counts.collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
+    fn a_time_gives_the_first_record_at_or_after_it() {
+        let mut broker = Broker::default();
+        for time in [10, 30, 20] {
+            let header = BatchHeader::new(Timestamp::from_millis(time));
+            append(&mut broker, 0, encode_records(header, [(&b"k"[..], None)]).unwrap()).unwrap();
+        }
+        let log = broker.logs.values().next().unwrap();
+        let found = [EARLIEST, LATEST, 10, 11, 31].map(|time| log.list_offset(time).unwrap());
+        assert_eq!(found, [(0, -1), (3, -1), (0, 10), (1, 30), (-1, -1)]);
+        assert_eq!(log.list_offset(-3), Err(ErrorCode::UnsupportedVersion));
     }
 
     /// Sends a fetch that may wait for an hour. Returns its error, and those of its partitions.

@@ -4,12 +4,13 @@
 //!
 //! It follows the steps of `docs/modules/producer.md`, with these differences:
 //!
-//! - Steps 2, 3, 8 and 9 fall away, since no node has state to load or to replace. A batch and its
-//!   producer's entry are written in one database transaction, so a crash keeps both or neither.
-//! - Step 5 is left out, so nothing remembers a refused batch. **For [`Failure::CloseConnection`],
-//!   close the connection in place of a response, and serve none of its later requests.** After a
-//!   retriable error instead, the next batch can overtake the failed one, whose records are lost.
-//! - Step 10 falls away, since every node may write to every partition.
+//! - Of step 2, only the `ProducerConnection` remains, and steps 3 and 6 fall away: no node has state
+//!   to load, and every node may write to every partition.
+//! - In step 4, `judge` takes the place of `begin_write`. A batch and its producer's entry are written
+//!   in one database transaction, so a crash keeps both or neither.
+//! - In step 5, no partition remembers a refused batch. **For [`Failure::CloseConnection`], close the
+//!   connection in place of a response.** After a retriable error instead, the next batch could
+//!   overtake the failed one, whose records would be lost.
 //!
 //! It has no sockets and no timer. Your broker passes the batches of a connection to [`produce`] in
 //! their order, and calls [`expire`] every ten minutes. Transactional batches are rejected.
@@ -18,9 +19,9 @@
 
 use core::error::Error;
 use kafka_coordination::producer::{
-    BatchHeader, BatchWindow, CachedBatch, Circumstances, Origin, ProducerAppendError,
-    ProducerBatch, ProducerEntry, ProducerVerdict, RecordBatch, RecordBatchError, compare,
-    decrement, encode_records, judge,
+    BatchHeader, BatchRejection, BatchWindow, CachedBatch, Circumstances, Origin,
+    ProducerAppendError, ProducerBatch, ProducerConnection, ProducerEntry, ProducerVerdict,
+    RecordBatch, RecordBatchError, compare, decrement, encode_records, judge,
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 use rusqlite::Error::FromSqlConversionFailure;
@@ -71,6 +72,15 @@ impl From<RecordBatchError> for Failure {
     }
 }
 
+impl From<BatchRejection> for Failure {
+    fn from(rejection: BatchRejection) -> Self {
+        match rejection {
+            BatchRejection::Respond(code) => Self::Respond(code),
+            BatchRejection::Close => Self::CloseConnection { reason: rejection.to_string() },
+        }
+    }
+}
+
 impl From<rusqlite::Error> for Failure {
     /// Whether the batch is stored or not, the client then sends all its batches again, in order.
     fn from(error: rusqlite::Error) -> Self {
@@ -87,24 +97,24 @@ fn new_producer_id(database: &mut Connection) -> rusqlite::Result<i64> {
     Ok(id)
 }
 
-/// Handles one partition of a `Produce` request. `now` is the wall clock.
+/// Handles one partition of a `Produce` request. `client` lives as long as the request's socket, and
+/// `now` is the wall clock.
 fn produce(
     database: &mut Connection,
+    client: &ProducerConnection,
     log: i64,
-    bytes: &[u8],
+    bytes: Vec<u8>,
     now: Timestamp,
 ) -> Result<Stored, Failure> {
-    let records = RecordBatch::read(bytes)?;
-    records.check_checksum()?;
-    records.check_from_client()?;
-    // Consumers would take it for a marker. `judge` rejects it only if it has a producer id.
-    if records.header().is_control {
-        return Err(Failure::Respond(ErrorCode::InvalidRecord));
-    }
+    let batch = client.check(bytes)?;
     // An immediate transaction waits for other writers before it reads, and so sees their entries.
     let transaction = database.transaction_with_behavior(Immediate)?;
-    let stored = append(&transaction, log, &records, now)?;
+    let stored = match append(&transaction, log, &batch.records(), now) {
+        Err(Failure::Respond(code)) => return Err(batch.reject(code).into()),
+        result => result?,
+    };
     transaction.commit()?;
+    batch.mark_stored();
     Ok(stored)
 }
 
@@ -116,10 +126,6 @@ fn append(
     now: Timestamp,
 ) -> Result<Stored, Failure> {
     let Some(base_offset) = log_end_offset(transaction, log)? else {
-        // If the log appeared now, the producer's next batch would overtake this one.
-        if records.header().producer_id >= 0 {
-            return Err(Failure::CloseConnection { reason: format!("log {log} is missing") });
-        }
         return Err(Failure::Respond(ErrorCode::UnknownTopicOrPartition));
     };
     let batch = records.producer_batch_at(base_offset)?;
@@ -267,6 +273,8 @@ fn read_log(database: &Connection, log: i64) -> rusqlite::Result<Vec<(i64, i64)>
 
 fn open(path: &Path) -> rusqlite::Result<Connection> {
     let database = Connection::open(path)?;
+    // A commit removes the journal. Unless that is synced too, a power failure can undo the commit.
+    database.pragma_update(None, "synchronous", "EXTRA")?;
     database.execute_batch(SCHEMA)?;
     Ok(database)
 }
@@ -314,9 +322,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let now = Timestamp::from_millis(1_700_000_000_000);
     let file = TempDatabase::new("sql-rows");
     let (mut node, mut other_node) = (open(&file.0)?, open(&file.0)?);
+    // Each batch comes on a connection of its own.
     let send = |what: &str, node: &mut Connection, id, base_sequence| {
         let bytes = client_batch(id, 0, base_sequence)?;
-        println!("{what:<34}{:?}", produce(node, LOG, &bytes, now));
+        println!("{what:<34}{:?}", produce(node, &ProducerConnection::new(), LOG, bytes, now));
         Ok::<(), RecordBatchError>(())
     };
 
@@ -364,8 +373,13 @@ mod tests {
         database_at(Path::new(":memory:"))
     }
 
+    /// Sends a batch on a new connection.
+    fn send_bytes(database: &mut Connection, log: i64, bytes: &[u8]) -> Outcome {
+        produce(database, &ProducerConnection::new(), log, bytes.to_vec(), NOW)
+    }
+
     fn send(database: &mut Connection, epoch: i16, base_sequence: i32) -> Outcome {
-        produce(database, LOG, &client_batch(PRODUCER, epoch, base_sequence).unwrap(), NOW)
+        send_bytes(database, LOG, &client_batch(PRODUCER, epoch, base_sequence).unwrap())
     }
 
     /// Appends a batch of epoch 0, and leaves its transaction open.
@@ -412,7 +426,7 @@ mod tests {
         let mut database = database();
         send(&mut database, 0, 0).unwrap();
         create_log(&database, LOG + 1, 0).unwrap();
-        let other = produce(&mut database, LOG + 1, &client_batch(PRODUCER, 0, 0).unwrap(), NOW);
+        let other = send_bytes(&mut database, LOG + 1, &client_batch(PRODUCER, 0, 0).unwrap());
         assert_eq!(other, Ok(Stored::New { base_offset: 0 }));
     }
 
@@ -420,9 +434,9 @@ mod tests {
     fn a_batch_is_stored_as_sent_at_the_end_of_a_log_that_retention_has_emptied() {
         let mut database = database();
         let sent = client_batch(-1, -1, -1).unwrap();
-        produce(&mut database, LOG, &sent, NOW).unwrap();
+        send_bytes(&mut database, LOG, &sent).unwrap();
         database.execute("DELETE FROM batch", []).unwrap();
-        assert_eq!(produce(&mut database, LOG, &sent, NOW), Ok(Stored::New { base_offset: 10 }));
+        assert_eq!(send_bytes(&mut database, LOG, &sent), Ok(Stored::New { base_offset: 10 }));
         let stored: Vec<u8> =
             database.query_one("SELECT bytes FROM batch", [], |row| row.get(0)).unwrap();
         assert_eq!(RecordBatch::read(&stored).unwrap().header().base_offset, 10);
@@ -443,16 +457,40 @@ mod tests {
             (encode(control), ErrorCode::InvalidRecord),
             (encode(BatchHeader { is_transactional: true, ..header }), ErrorCode::InvalidTxnState),
         ] {
-            assert_eq!(produce(&mut database, LOG, &bytes, NOW), Err(Failure::Respond(code)));
+            assert_eq!(send_bytes(&mut database, LOG, &bytes), Err(Failure::Respond(code)));
         }
         assert_eq!(read_log(&database, LOG).unwrap(), []);
+    }
+
+    #[test]
+    fn a_connection_goes_on_after_a_stored_or_wrong_batch_and_none_overtakes_a_damaged_one() {
+        let (mut database, client) = (database(), ProducerConnection::new());
+        let mut send = |bytes| produce(&mut database, &client, LOG, bytes, NOW);
+        let batch = |sequence| client_batch(PRODUCER, 0, sequence).unwrap();
+        assert_eq!(send(batch(0)), Ok(Stored::New { base_offset: 0 }));
+        assert_eq!(send(batch(20)), OUT_OF_ORDER);
+        assert_eq!(send(batch(0)), Ok(Stored::Duplicate { base_offset: 0 }));
+
+        let mut damaged = client_batch(PRODUCER + 1, 0, 0).unwrap();
+        *damaged.last_mut().unwrap() ^= 1;
+        assert_eq!(send(damaged), Err(Failure::Respond(ErrorCode::CorruptMessage)));
+        let next = send(client_batch(PRODUCER + 1, 0, 10).unwrap());
+        assert!(matches!(next, Err(Failure::CloseConnection { .. })), "{next:?}");
+    }
+
+    #[test]
+    fn a_commit_syncs_the_removal_of_its_journal() {
+        const EXTRA: i64 = 3;
+        let file = TempDatabase::new("sync");
+        let level = open(&file.0).unwrap().query_one("PRAGMA synchronous", [], |row| row.get(0));
+        assert_eq!(level, Ok(EXTRA));
     }
 
     #[test]
     fn a_missing_log_closes_only_the_connection_of_an_idempotent_producer() {
         let mut database = open(Path::new(":memory:")).unwrap();
         assert!(matches!(send(&mut database, 0, 0), Err(Failure::CloseConnection { .. })));
-        let plain = produce(&mut database, LOG, &client_batch(-1, -1, -1).unwrap(), NOW);
+        let plain = send_bytes(&mut database, LOG, &client_batch(-1, -1, -1).unwrap());
         assert_eq!(plain, Err(Failure::Respond(ErrorCode::UnknownTopicOrPartition)));
     }
 

@@ -4,21 +4,18 @@
 
 // [
 use kafka_coordination::producer::{
-    FirstSequence, Origin, ProducerAppendError, ProducerConfig, ProducerEntry, ProducerStates,
-    ProducerVerdict, RecordBatch,
+    BatchDecision, BatchRejection, ClientBatch, PartitionProducers, RecordBatch,
 };
-use kafka_coordination::{ErrorCode, Timestamp};
+use kafka_coordination::{ErrorCode, Timestamp, WriteOutcome};
 // ]
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
-use tokio::sync::watch;
 
-const CORRUPT_MESSAGE: i16 = 2;
-pub(crate) const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
-
-/// A client's connection. It closes when this value becomes `true`.
-pub(crate) type Connection = watch::Sender<bool>;
+/// The times with which `ListOffsets` asks for the ends of a log.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
 
 /// An object store in a directory. A put is atomic, and fails if the name exists. Its calls block,
 /// so the broker makes them in `block_in_place`.
@@ -39,6 +36,10 @@ impl Store {
         std::fs::read(self.0.join(name))
     }
 
+    fn contains(&self, name: &str) -> io::Result<bool> {
+        self.0.join(name).try_exists()
+    }
+
     pub(crate) fn list(&self, prefix: &str) -> io::Result<Vec<String>> {
         let names = std::fs::read_dir(&self.0)?.map(|entry| Ok(entry?.file_name()));
         let mut names = names.collect::<io::Result<Vec<_>>>()?;
@@ -50,184 +51,161 @@ impl Store {
 
 /// The log of a partition.
 pub(crate) struct Log {
-    topic: String,
-    partition: i32,
     prefix: String,
     pub(crate) end: i64,
     /// Object names, keyed by the last offset of their batch plus one.
     objects: BTreeMap<i64, String>,
     // [
-    producers: ProducerStates,
-    /// The connections that have sent a batch, whether it was stored or not.
-    connections: Vec<Connection>,
+    producers: PartitionProducers,
     // ]
-}
-
-/// Returns the name of a batch's object. The names of a log sort by offset.
-fn object_name(prefix: &str, base_offset: i64) -> String {
-    format!("{prefix}{base_offset:020}")
 }
 
 impl Log {
-    pub(crate) fn open(store: &Store, topic: &str, partition: i32) -> io::Result<Self> {
-        let prefix = format!("{topic}-{partition}-");
-        let (mut end, mut objects) = (0, BTreeMap::new());
-        // [
-        let mut producers = BTreeMap::new();
-        // ]
-        // The prefix of partition 1 of topic `a` also matches the objects of a topic `a-1`.
-        let name_length = object_name(&prefix, 0).len();
-        for name in store.list(&prefix)?.into_iter().filter(|it| it.len() == name_length) {
-            let object = store.get(&name)?;
-            end += record_count(&object).ok_or(ErrorKind::InvalidData)?;
-            objects.insert(end, name);
+    /// A log that is loaded at its first use.
+    pub(crate) fn new(topic: &str, partition: i32) -> Self {
+        Self {
+            prefix: format!("{topic}-{partition}-"),
+            end: 0,
+            objects: BTreeMap::new(),
             // [
-            if let Some((id, entry)) =
-                object.get(batch_size(&object)..).and_then(<[u8]>::split_first_chunk)
-            {
-                let entry = ProducerEntry::from_bytes(entry).map_err(io::Error::other)?;
-                producers.insert(i64::from_be_bytes(*id), entry);
-            }
+            producers: PartitionProducers::new(rand::random()),
             // ]
         }
-        // [
-        // `Any` is safe because `reject_for_missing_partition` closes the connection.
-        let config = ProducerConfig::recommended().with_first_sequence(FirstSequence::Any);
-        let config = config.with_hash_seed(rand::random());
-        let mut producers =
-            ProducerStates::with_producers(config, producers).map_err(io::Error::other)?;
-        producers.set_map_end_offset(end);
-        let connections = Vec::new();
-        // ]
-        Ok(Self {
-            topic: topic.to_owned(),
-            partition,
-            prefix,
-            end,
-            objects,
-            producers,
-            connections,
-        })
     }
 
-    /// Appends a batch. Returns its base offset, or an error code. If it fails, the caller closes
-    /// the connection.
+    /// Returns the name of a batch's object. The names of a log sort by offset.
+    fn object_name(&self, base_offset: i64) -> String {
+        format!("{}{base_offset:020}", self.prefix)
+    }
+
+    /// Loads the log at its first use, and after a put with an unknown outcome.
+    pub(crate) fn ensure_loaded(&mut self, store: &Store, now: Timestamp) -> Result<(), ErrorCode> {
+        if self.producers.needs_load() {
+            self.load(store, now).map_err(storage_error)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn load(&mut self, store: &Store, now: Timestamp) -> Result<(), Box<dyn Error>> {
+        // [
+        let mut replay = self.producers.begin_load(0, now)?;
+        // ]
+        self.end = 0;
+        self.objects.clear();
+        // The prefix of partition 1 of topic `a` also matches the objects of a topic `a-1`.
+        let name_length = self.object_name(0).len();
+        for name in store.list(&self.prefix)?.into_iter().filter(|it| it.len() == name_length) {
+            let batch = read_batch(store, &name)?;
+            // [
+            replay.push(&batch)?;
+            // ]
+            self.end = RecordBatch::read(&batch)?.header().last_offset() + 1;
+            self.objects.insert(self.end, name);
+        }
+        // [
+        Ok(self.producers.finish_load(replay, self.end)?)
+        // ]
+    }
+
+    /// Appends a batch, and returns its base offset.
     pub(crate) fn append(
         &mut self,
         store: &Store,
-        connection: &Connection,
-        mut batch: Vec<u8>,
+        batch: ClientBatch,
         now: Timestamp,
-    ) -> io::Result<Result<i64, i16>> {
+    ) -> Result<i64, BatchRejection> {
         // [
-        // A reload has closed the connection while this batch waited for the log's lock.
-        if *connection.borrow() {
-            return Err(ErrorKind::ConnectionAborted.into());
+        if let Err(code) = self.ensure_loaded(store, now) {
+            return Err(self.producers.refuse(batch, code, now));
         }
-        self.connections.retain(|it| !it.is_closed() && !it.same_channel(connection));
-        self.connections.push(connection.clone());
-        // ]
-        let base_offset = self.end;
-        let Some(count) = record_count(&batch) else { return Ok(Err(CORRUPT_MESSAGE)) };
-        // [
-        let header = RecordBatch::read(&batch).and_then(|batch| {
-            batch.check_checksum()?;
-            batch.check_from_client()?;
-            Ok((batch.producer_batch_at(base_offset)?, batch.header().is_control))
-        });
-        let header = match header {
-            // Consumers would take it for a marker. `push` rejects it only if it has a producer id.
-            Ok((_, true)) => return Ok(Err(ErrorCode::InvalidRecord.code())),
-            Ok((header, false)) => header,
-            Err(error) => return Ok(Err(error.code().code())),
+        let write = match self.producers.begin_write(batch, self.end, now)? {
+            BatchDecision::Write(write) => write,
+            BatchDecision::Duplicate(offsets) => return Ok(offsets.start),
+            BatchDecision::Busy(_) => unreachable!("the lock is held through each write"),
         };
-        if let Err(error) = self.producers.check_order(&header, now) {
-            return reject(error);
-        }
-        let mut append = self.producers.append(Origin::Client);
-        match append.push(&header) {
-            Ok(ProducerVerdict::Duplicate(original)) => return Ok(Ok(original.first_offset())),
-            Ok(_) => {}
-            Err(error) => return reject(error),
-        }
         // ]
-        batch.splice(..8, base_offset.to_be_bytes());
-        // [
-        for (id, entry) in append.staged() {
-            batch.extend(id.to_be_bytes());
-            batch.extend(entry.to_bytes());
-        }
-        // ]
-        let name = object_name(&self.prefix, base_offset);
-        if let Err(error) = store.put_if_absent(&name, &batch) {
-            // [
-            if error.kind() == ErrorKind::StorageFull {
-                // Nothing was written. This is Kafka's code for a storage error in `Produce` v3.
-                return reject(self.producers.refuse(&header, ErrorCode::NotLeaderOrFollower, now));
+        let name = self.object_name(self.end);
+        let outcome = match store.put_if_absent(&name, write.bytes()) {
+            Ok(()) => {
+                self.end = write.offsets().end;
+                self.objects.insert(self.end, name);
+                WriteOutcome::Stored
             }
-            // ]
-            // Another broker has written the object, or this put has, despite its error. Should the
-            // reload fail too, the next put finds the name taken.
-            // [
-            drop(append);
-            // The new state does not know the refusals of this one, so a producer's later batch
-            // could overtake its refused one. On a new connection it sends them all, in order.
-            for connection in self.connections.drain(..) {
-                connection.send_replace(true);
-            }
-            // ]
-            *self = Self::open(store, &self.topic, self.partition)?;
-            return Err(error);
-        }
-        // [
-        append.commit(now);
-        // ]
-        self.end += count;
-        self.objects.insert(self.end, name);
-        Ok(Ok(base_offset))
-    }
-
-    /// Reads the batch that contains `offset`. Returns no bytes if there is none.
-    pub(crate) fn read(&self, store: &Store, offset: i64) -> io::Result<Vec<u8>> {
-        let Some((_, name)) = self.objects.range(offset + 1..).next() else {
-            return Ok(Vec::new());
+            Err(error) if error.kind() == ErrorKind::StorageFull => WriteOutcome::NotStored,
+            // Another broker has written the object, or this put has, despite its error.
+            Err(_) => WriteOutcome::Unknown,
         };
-        let mut object = store.get(name)?;
         // [
-        object.truncate(batch_size(&object));
+        Ok(self.producers.finish_write(write, outcome, now)?.start)
         // ]
-        Ok(object)
+    }
+
+    /// Reads whole batches, from the one that contains `offset`. The first batch of a response may
+    /// exceed `max_bytes`, or a large one would stall its consumer.
+    pub(crate) fn read(
+        &mut self,
+        store: &Store,
+        offset: i64,
+        max_bytes: usize,
+        is_first: bool,
+        now: Timestamp,
+    ) -> Result<Vec<u8>, ErrorCode> {
+        // An earlier broker may have gone on writing. After an error, its consumer would start anew.
+        if offset >= self.end
+            && store.contains(&self.object_name(self.end)).map_err(storage_error)?
+        {
+            self.load(store, now).map_err(storage_error)?;
+        }
+        if !(0..=self.end).contains(&offset) {
+            return Err(ErrorCode::OffsetOutOfRange);
+        }
+        let mut records = Vec::new();
+        for (_, name) in self.objects.range(offset + 1..) {
+            let batch = read_batch(store, name).map_err(storage_error)?;
+            if records.len() + batch.len() > max_bytes && !(is_first && records.is_empty()) {
+                break;
+            }
+            records.extend(batch);
+        }
+        Ok(records)
+    }
+
+    /// The offset and the timestamp for `ListOffsets`: an end of the log, or the first record at or
+    /// after `time`.
+    pub(crate) fn list_offset(&self, store: &Store, time: i64) -> Result<(i64, i64), ErrorCode> {
+        match time {
+            LATEST => return Ok((self.end, -1)),
+            EARLIEST => return Ok((0, -1)),
+            ..0 => return Err(ErrorCode::UnsupportedVersion),
+            _ => {}
+        }
+        for name in self.objects.values() {
+            let bytes = read_batch(store, name).map_err(storage_error)?;
+            let batch = RecordBatch::read(&bytes)?;
+            if batch.header().max_timestamp.as_millis() < time {
+                continue;
+            }
+            for record in batch.records().map_err(|_| ErrorCode::UnsupportedCompressionType)? {
+                let record = record?;
+                if record.timestamp.as_millis() >= time {
+                    let offset = batch.header().base_offset + i64::from(record.offset_delta);
+                    return Ok((offset, record.timestamp.as_millis()));
+                }
+            }
+        }
+        Ok((-1, -1))
     }
 }
 
-fn record_count(batch: &[u8]) -> Option<i64> {
-    let last_offset_delta: [u8; 4] = batch.get(23..27)?.try_into().ok()?;
-    Some(i64::from(i32::from_be_bytes(last_offset_delta)) + 1)
+/// Reads the batch of an object. Up to version 0.1.11, its producer's entry was stored behind it.
+fn read_batch(store: &Store, name: &str) -> Result<Vec<u8>, Box<dyn Error>> {
+    let mut object = store.get(name)?;
+    object.truncate(RecordBatch::read_first(&object)?.0.bytes().len());
+    Ok(object)
 }
 
-/// The result of a batch for a partition that the broker does not have, as in [`Log::append`].
-pub(crate) fn reject_for_missing_partition(batch: &[u8]) -> io::Result<Result<i64, i16>> {
-    // [
-    // No state could keep the producer's next batch from overtaking this one.
-    if RecordBatch::read(batch).is_ok_and(|it| it.header().producer_id >= 0) {
-        return Err(ErrorKind::NotFound.into());
-    }
-    // ]
-    Ok(Err(UNKNOWN_TOPIC_OR_PARTITION))
+fn storage_error(error: impl std::fmt::Display) -> ErrorCode {
+    eprintln!("a partition cannot be read: {error}");
+    ErrorCode::KafkaStorageError
 }
-
-// [
-/// The result of a batch that is not stored.
-fn reject(error: ProducerAppendError) -> io::Result<Result<i64, i16>> {
-    match error {
-        // The log has no room to remember the refusal, so the next batch could overtake this one.
-        ProducerAppendError::TooManyRefusals { .. } => Err(io::Error::other(error)),
-        _ => Ok(Err(error.code().code())),
-    }
-}
-
-/// The size of an object's batch, without the producer's entry that may follow it.
-fn batch_size(object: &[u8]) -> usize {
-    RecordBatch::read_first(object).map_or(0, |(batch, _)| batch.bytes().len())
-}
-// ]

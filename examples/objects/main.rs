@@ -1,15 +1,14 @@
 //! A broker over an object store: each batch is an object of its own. It has its own wire types,
 //! and an async lock per partition.
 //!
-//! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest does
-//! not use the crate. A producer's state entry is stored in the same object as its batch, so that
-//! both are written atomically. For a complete broker on an object store, see `examples/diskless`,
-//! which is a host of `wire::standalone`.
+//! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest takes
+//! from the crate only its error codes, and its reader of batches. For a complete broker on an object
+//! store, see `examples/diskless`, which is a host of `wire::standalone`.
 //!
-//! It leaves out step 11 of `docs/modules/producer.md`, the call of `expire`, so each partition
-//! keeps its idle producers. A fetch gets one batch of each partition, whatever its byte limits
-//! are. The directory that stands for the object store is not synced, so a power failure can lose
-//! acknowledged records, and producer ids can then repeat.
+//! Run one broker for each directory: two would fail each other's producers. It never calls `expire`,
+//! so a partition that gets no more batches keeps its producers. It does not decompress, so it refuses
+//! to look for a time inside a compressed batch. The directory that stands for the object store is not
+//! synced, so a power failure can lose acknowledged records, and producer ids can then repeat.
 //!
 //! `cargo run --example objects -- DIRECTORY PORT [PORT THAT CLIENTS ARE SENT TO]`
 
@@ -25,9 +24,10 @@ use kafka_coordination::fetch::{
     CacheConfig, FetchCache, FetchMetadata, FetchParams, FetchRequest, PartitionRead,
     PartitionRequest, response_topics,
 };
+use kafka_coordination::producer::{BatchRejection, ProducerConnection};
 use kafka_coordination::{Clock, ErrorCode, SystemClock, TopicId};
 // ]
-use log::{Connection, Log, Store, UNKNOWN_TOPIC_OR_PARTITION, reject_for_missing_partition};
+use log::{Log, Store};
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -70,62 +70,96 @@ fn is_topic(name: &str) -> bool {
 }
 
 impl Broker {
-    /// Returns `None` if there is no such partition.
-    fn log(&self, topic: &str, partition: i32) -> io::Result<Option<Arc<Mutex<Log>>>> {
+    fn log(&self, topic: &str, partition: i32) -> Result<Arc<Mutex<Log>>, ErrorCode> {
         if !is_topic(topic) || !(0..PARTITIONS).contains(&partition) {
-            return Ok(None);
+            return Err(ErrorCode::UnknownTopicOrPartition);
         }
-        let logs = || self.logs.lock().unwrap_or_else(PoisonError::into_inner);
-        let key = (topic.to_owned(), partition);
-        if let Some(log) = logs().get(&key) {
-            return Ok(Some(Arc::clone(log)));
-        }
-        let log = block_in_place(|| Log::open(&self.store, topic, partition))?;
-        Ok(Some(Arc::clone(logs().entry(key).or_insert_with(|| Arc::new(Mutex::new(log))))))
+        let mut logs = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
+        let log = logs.entry((topic.to_owned(), partition));
+        Ok(Arc::clone(log.or_insert_with(|| Arc::new(Mutex::new(Log::new(topic, partition))))))
     }
 
+    /// Reads from a log, after its load.
+    async fn with_log<T>(
+        &self,
+        topic: &str,
+        partition: i32,
+        read: impl FnOnce(&mut Log) -> Result<T, ErrorCode>,
+    ) -> Result<T, ErrorCode> {
+        let mut log = self.log(topic, partition)?.lock_owned().await;
+        block_in_place(|| {
+            log.ensure_loaded(&self.store, self.clock.timestamp())?;
+            read(&mut log)
+        })
+    }
+
+    /// Returns the base offset.
+    async fn append(
+        &self,
+        connection: &ProducerConnection,
+        topic: &str,
+        partition: i32,
+        bytes: Vec<u8>,
+    ) -> Result<i64, BatchRejection> {
+        // [
+        let batch = connection.check(bytes)?;
+        let mut log = match self.log(topic, partition) {
+            Ok(log) => log.lock_owned().await,
+            Err(code) => return Err(batch.reject(code)),
+        };
+        // ]
+        // No `await` lies inside an append, so nothing can cancel its put.
+        let result = block_in_place(|| log.append(&self.store, batch, self.clock.timestamp()));
+        // A load can find new batches too.
+        self.append_signal.send_replace(());
+        result
+    }
+
+    /// Returns whether the client expects the response, or `None` if the connection is to be closed.
     async fn produce(
         &self,
-        connection: &Connection,
+        connection: &ProducerConnection,
         request: &mut Reader<'_>,
         response: &mut Writer,
-    ) -> Option<()> {
+    ) -> Option<bool> {
         request.string()?;
-        request.bytes(6)?;
+        let (acks, _timeout_ms) = (request.i16()?, request.i32()?);
         let batches = request.topics(|it| {
-            Some((it.i32()?, it.i32()?, it.0)).and_then(|(index, size, _)| {
-                Some((index, it.bytes(size.try_into().ok()?)?.to_vec()))
-            })
+            let (index, size) = (it.i32()?, it.i32()?);
+            Some((index, it.bytes(size.try_into().ok()?)?.to_vec()))
         })?;
-        let mut topic_results = Vec::new();
+        let (mut topic_results, mut has_error) = (Vec::new(), false);
         for (topic, partitions) in batches {
             let mut results = Vec::new();
             for (index, batch) in partitions {
-                let Some(log) = self.log(&topic, index).ok()? else {
-                    results.push((index, reject_for_missing_partition(&batch).ok()?));
-                    continue;
+                let (error, offset) = match self.append(connection, &topic, index, batch).await {
+                    Ok(offset) => (ErrorCode::None, offset),
+                    // This is Kafka's code for a storage error in `Produce` v3.
+                    Err(BatchRejection::Respond(ErrorCode::KafkaStorageError)) => {
+                        (ErrorCode::NotLeaderOrFollower, -1)
+                    }
+                    Err(BatchRejection::Respond(error)) => (error, -1),
+                    Err(BatchRejection::Close) => return None,
                 };
-                let mut log = log.lock().await;
-                let now = self.clock.timestamp();
-                let result = block_in_place(|| log.append(&self.store, connection, batch, now));
-                // A reload can find new batches too.
-                self.append_signal.send_replace(());
-                results.push((index, result.ok()?));
+                has_error |= error != ErrorCode::None;
+                results.push((index, error, offset));
             }
             topic_results.push((topic, results));
         }
-        response.topics(&topic_results, |it, &(index, result)| {
-            it.i32(index).i16(result.err().unwrap_or(0)).i64(result.unwrap_or(-1)).i64(-1);
+        response.topics(&topic_results, |it, &(index, error, offset)| {
+            it.i32(index).i16(error.code()).i64(offset).i64(-1);
         });
         response.i32(0);
-        Some(())
+        // Without a response, only a closed connection tells the client of an error.
+        (acks != 0 || !has_error).then_some(acks != 0)
     }
 
     async fn fetch(&self, request: &mut Reader<'_>, response: &mut Writer) -> Option<()> {
         request.i32()?;
         let deadline = Instant::now() + Duration::from_millis(request.i32()?.try_into().ok()?);
         let min_bytes: usize = request.i32()?.try_into().ok()?;
-        request.bytes(5)?;
+        let max_bytes: usize = request.i32()?.try_into().unwrap_or(0);
+        request.bytes(1)?;
         // [
         let session = FetchMetadata { session_id: request.i32()?, epoch: request.i32()? };
         let requested = request.topics(|it| {
@@ -149,22 +183,33 @@ impl Broker {
         let (reads, fetched) = loop {
             append_signal.mark_unchanged();
             // [
-            let (mut reads, mut fetched) = (Vec::new(), Vec::new());
+            let (mut reads, mut fetched, mut size) = (Vec::new(), Vec::new(), 0);
             for (slot, topic, partition, params) in &partitions {
-                let (read, records) = match self.read(topic, *partition, params.fetch_offset).await
-                {
-                    Ok((end, records)) => (PartitionRead::new(*slot, end, 0), records),
+                let (offset, now) = (params.fetch_offset, self.clock.timestamp());
+                let room =
+                    max_bytes.saturating_sub(size).min(params.max_bytes.try_into().unwrap_or(0));
+                let result = self.with_log(topic, *partition, |log| {
+                    Ok((log.read(&self.store, offset, room, size == 0, now)?, log.end))
+                });
+                let (read, records) = match result.await {
+                    Ok((records, end)) => (PartitionRead::new(*slot, end, 0), records),
                     Err(error) => (PartitionRead::failed(*slot, error), Vec::new()),
                 };
-                let data = (*partition, read.error().code(), read.high_watermark(), records);
-                reads.push(read.with_records(data.3.len().try_into().ok()?));
+                size += records.len();
+                let (error, end) = (read.error(), read.high_watermark());
+                reads.push(if error.is_none() && records.is_empty() && offset < end {
+                    // A byte limit has withheld the records.
+                    read.with_revisit()
+                } else {
+                    read.with_records(records.len().try_into().ok()?)
+                });
+                let data = (*partition, error.code(), end, records);
                 fetched.push((TopicId::ZERO, Some(topic.clone()), data));
             }
             // An error goes out at once. A context with an error has no partitions.
             let may_wait =
                 context.partition_count() > 0 && reads.iter().all(|it| it.error().is_none());
             // ]
-            let size: usize = fetched.iter().map(|(_, _, (.., records))| records.len()).sum();
             if !may_wait
                 || size >= min_bytes
                 || timeout_at(deadline, append_signal.changed()).await.is_err()
@@ -187,23 +232,6 @@ impl Broker {
     }
 
     // [
-    /// Returns the log's end, and the batch that contains `offset`.
-    async fn read(
-        &self,
-        topic: &str,
-        index: i32,
-        offset: i64,
-    ) -> Result<(i64, Vec<u8>), ErrorCode> {
-        let log = self.log(topic, index).map_err(|_| ErrorCode::KafkaStorageError)?;
-        let log = log.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        let log = log.lock().await;
-        if !(0..=log.end).contains(&offset) {
-            return Err(ErrorCode::OffsetOutOfRange);
-        }
-        let records = block_in_place(|| log.read(&self.store, offset));
-        Ok((log.end, records.map_err(|_| ErrorCode::KafkaStorageError)?))
-    }
-
     fn sessions(&self) -> std::sync::MutexGuard<'_, FetchCache> {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -215,17 +243,15 @@ impl Broker {
         let mut topic_offsets = Vec::new();
         for (topic, partitions) in requested {
             let mut offsets = Vec::new();
-            for (index, timestamp) in partitions {
-                offsets.push(match self.log(&topic, index).ok()? {
-                    None => (index, UNKNOWN_TOPIC_OR_PARTITION, -1),
-                    Some(_) if timestamp == -2 => (index, 0, 0),
-                    Some(log) => (index, 0, log.lock().await.end),
-                });
+            for (index, time) in partitions {
+                let found = self.with_log(&topic, index, |log| log.list_offset(&self.store, time));
+                offsets.push((index, found.await));
             }
             topic_offsets.push((topic, offsets));
         }
-        response.topics(&topic_offsets, |it, &(index, error, offset)| {
-            it.i32(index).i16(error).i64(-1).i64(offset);
+        response.topics(&topic_offsets, |it, &(index, found)| {
+            let (offset, time) = found.unwrap_or((-1, -1));
+            it.i32(index).i16(found.err().map_or(0, ErrorCode::code)).i64(time).i64(offset);
         });
         Some(())
     }
@@ -251,19 +277,11 @@ impl Broker {
         Some(())
     }
 
-    /// Serves a client until it goes, or a log closes its connection.
-    async fn serve(&self, client: TcpStream) {
-        let (connection, mut is_closed) = watch::channel(false);
-        // No `await` lies between a put and its commit, so this never cancels half of an append.
-        tokio::select! {
-            biased;
-            _ = is_closed.changed() => {}
-            _ = self.handle_requests(client, &connection) => {}
-        }
-    }
-
     /// Handles one request after the other, until the client disconnects or sends an invalid one.
-    async fn handle_requests(&self, mut client: TcpStream, connection: &Connection) -> Option<()> {
+    async fn serve(&self, mut client: TcpStream) -> Option<()> {
+        // [
+        let connection = ProducerConnection::new();
+        // ]
         loop {
             let length =
                 client.read_u32().await.ok().filter(|it| *it <= 100 << 20)?.try_into().ok()?;
@@ -275,7 +293,12 @@ impl Broker {
             response.i32(request.i32()?);
             request.string()?;
             match api {
-                0 => self.produce(connection, &mut request, &mut response).await?,
+                0 => {
+                    // A client takes a response that it does not expect for an error.
+                    if !self.produce(&connection, &mut request, &mut response).await? {
+                        continue;
+                    }
+                }
                 1 => self.fetch(&mut request, &mut response).await?,
                 2 => self.list_offsets(&mut request, &mut response).await?,
                 3 => self.metadata(&mut request, &mut response)?,

@@ -60,10 +60,14 @@ struct Client(TcpStream);
 impl Client {
     /// Returns the body of the response, or `None` if the broker closes the connection.
     fn call(&mut self, api: i16, version: i16, body: &Writer) -> Option<Vec<u8>> {
+        self.send(api, version, body);
+        self.response()
+    }
+
+    fn send(&mut self, api: i16, version: i16, body: &Writer) {
         let (mut request, mut frame) = (Writer::default(), Writer::default());
         request.i16(api).i16(version).i32(1).string("test").0.extend(&body.0);
         self.0.write_all(&frame.bytes(&request.0).0).unwrap();
-        self.response()
     }
 
     fn response(&mut self) -> Option<Vec<u8>> {
@@ -79,9 +83,7 @@ impl Client {
 
     /// Returns the error code and the base offset.
     fn produce_to(&mut self, topic: &str, partition: i32, batch: &[u8]) -> Option<(i16, i64)> {
-        let mut request = Writer::default();
-        request.i16(-1).i16(-1).i32(1_000).count(1).string(topic);
-        let response = self.call(0, 3, request.count(1).i32(partition).bytes(batch))?;
+        let response = self.call(0, 3, &produce_request(-1, topic, partition, batch))?;
         let topics = Reader(&response).topics(|it| Some((it.i32()?, it.i16()?, it.i64()?)));
         let (_, error, base_offset) = topics.unwrap()[0].1[0];
         Some((error, base_offset))
@@ -109,6 +111,13 @@ impl Client {
     }
 }
 
+fn produce_request(acks: i16, topic: &str, partition: i32, batch: &[u8]) -> Writer {
+    let mut request = Writer::default();
+    request.i16(-1).i16(acks).i32(1_000).count(1).string(topic);
+    request.count(1).i32(partition).bytes(batch);
+    request
+}
+
 /// A batch with one record from 1970.
 fn batch(producer_id: i64, base_sequence: i32) -> Vec<u8> {
     let mut header = BatchHeader::new(Timestamp::from_millis(1_000));
@@ -119,14 +128,41 @@ fn batch(producer_id: i64, base_sequence: i32) -> Vec<u8> {
 }
 
 #[test]
-fn a_batch_with_a_wrong_checksum_is_not_stored() {
+fn a_batch_with_a_wrong_checksum_is_neither_stored_nor_overtaken() {
     let directory = TempDirectory::new();
     let server = Server::start(&directory);
     let mut client = server.connect();
     let mut damaged = batch(7, 0);
     *damaged.iter_mut().nth_back(1).unwrap() ^= 1;
     assert_eq!(client.produce(&damaged), Some((ErrorCode::CorruptMessage.code(), -1)));
-    assert_eq!(client.produce(&batch(8, 0)), Some((0, 0)));
+    assert_eq!(client.produce(&batch(7, 1)), None);
+    assert_eq!(server.connect().produce(&batch(7, 0)), Some((0, 0)));
+}
+
+#[test]
+fn a_request_without_acks_gets_no_response_and_its_error_closes_the_connection() {
+    let directory = TempDirectory::new();
+    let server = Server::start(&directory);
+    let mut client = server.connect();
+    client.send(0, 3, &produce_request(0, "orders", 0, &batch(-1, 0)));
+    assert_eq!(client.produce(&batch(-1, 0)), Some((0, 1)));
+    assert_eq!(client.call(0, 3, &produce_request(0, "orders", 999, &batch(-1, 0))), None);
+}
+
+#[test]
+fn a_second_broker_serves_the_offsets_that_the_first_has_stored() {
+    let directory = TempDirectory::new();
+    let first = Server::start(&directory);
+    assert_eq!(first.connect().produce(&batch(7, 0)), Some((0, 0)));
+    let second = Server::start(&directory);
+    let mut consumer = second.connect();
+    assert_eq!(consumer.fetch((0, -1), &[(0, 0)]), (0, vec![0]));
+    for sequence in 1..3 {
+        assert_eq!(first.connect().produce(&batch(7, sequence)), Some((0, sequence.into())));
+    }
+    assert_eq!(consumer.fetch((0, -1), &[(0, 2)]), (0, vec![0]));
+    assert_eq!(consumer.fetch((0, -1), &[(0, 4)]), (0, vec![ErrorCode::OffsetOutOfRange.code()]));
+    assert_eq!(consumer.produce(&batch(7, 2)), Some((0, 2)));
 }
 
 #[test]
@@ -166,21 +202,31 @@ fn a_fetch_does_not_wait_with_an_error_or_without_partitions() {
 }
 
 #[test]
-fn a_reload_closes_each_connection_that_has_sent_a_batch_for_the_partition() {
+fn a_put_with_an_unknown_outcome_holds_back_only_its_producer_in_its_partition() {
     let directory = TempDirectory::new();
     let server = Server::start(&directory);
-    let [mut stored, mut rejected, mut elsewhere, mut failing] = [(); 4].map(|()| server.connect());
-    assert_eq!(stored.produce(&batch(7, 0)), Some((0, 0)));
-    let gap = Some((ErrorCode::OutOfOrderSequenceNumber.code(), -1));
-    assert_eq!(rejected.produce(&batch(7, 5)), gap);
-    assert_eq!(elsewhere.produce_to("orders", 1, &batch(7, 0)), Some((0, 0)));
+    let mut client = server.connect();
+    assert_eq!(client.produce(&batch(7, 0)), Some((0, 0)));
 
     // Another broker takes the name of the next object.
-    std::fs::write(directory.0.join(SECOND_OBJECT), batch(-1, 0)).unwrap();
-    assert_eq!(failing.produce(&batch(8, 0)), None);
-    assert_eq!([stored.response(), rejected.response()], [None, None]);
-    assert_eq!(elsewhere.produce_to("orders", 1, &batch(7, 1)), Some((0, 1)));
-    assert_eq!(server.connect().produce(&batch(8, 0)), Some((0, 2)));
+    let other = [&1_i64.to_be_bytes(), &batch(-1, 0)[8..]].concat();
+    std::fs::write(directory.0.join(SECOND_OBJECT), other).unwrap();
+    let refused = Some((ErrorCode::NotLeaderOrFollower.code(), -1));
+    assert_eq!([0, 1].map(|it| client.produce(&batch(8, it))), [refused; 2]);
+    assert_eq!(client.produce_to("orders", 1, &batch(8, 0)), Some((0, 0)));
+    assert_eq!(client.produce(&batch(7, 1)), Some((0, 2)));
+    assert_eq!([0, 1].map(|it| client.produce(&batch(8, it))), [Some((0, 3)), Some((0, 4))]);
+}
+
+#[test]
+fn a_partition_that_cannot_be_loaded_gives_errors_while_the_others_go_on() {
+    let directory = TempDirectory::new();
+    std::fs::write(directory.0.join(FIRST_OBJECT), b"damaged").unwrap();
+    let server = Server::start(&directory);
+    let mut client = server.connect();
+    assert_eq!(client.produce(&batch(7, 0)), Some((ErrorCode::NotLeaderOrFollower.code(), -1)));
+    assert_eq!(client.fetch((0, -1), &[(0, 0)]), (0, vec![ErrorCode::KafkaStorageError.code()]));
+    assert_eq!(client.produce_to("orders", 1, &batch(7, 0)), Some((0, 0)));
 }
 
 #[test]
