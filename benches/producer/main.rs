@@ -16,6 +16,7 @@
 mod append;
 mod cache_miss;
 mod expiry;
+mod partition;
 mod snapshot;
 #[path = "../support/timing.rs"]
 mod timing;
@@ -25,6 +26,7 @@ fn main() {
     append::bench(&mut criterion);
     cache_miss::bench(&mut criterion);
     expiry::bench(&mut criterion);
+    partition::bench(&mut criterion);
     snapshot::bench(&mut criterion);
     criterion.final_summary();
 }
