@@ -2,13 +2,17 @@
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
+use super::refusals::Refusal;
 use crate::codec::{BatchHeader, RecordBatch, RecordBatchError};
 use crate::error_code::ErrorCode;
 use crate::events::{info, warn};
+use crate::sort::sort_by_key;
+use crate::time::Timestamp;
 
 /// What the host does about a batch that is not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -144,9 +148,18 @@ pub(super) fn error_or_unknown(code: ErrorCode) -> ErrorCode {
 pub(super) struct Turn(Option<Arc<AtomicBool>>);
 
 impl Turn {
+    /// Identifies the connection, for as long as a turn of it exists.
+    fn address(&self) -> Option<usize> {
+        self.0.as_ref().map(|it| Arc::as_ptr(it).addr())
+    }
+
+    fn has_gap(&self) -> bool {
+        self.0.as_ref().is_some_and(|it| it.load(Ordering::SeqCst))
+    }
+
     /// Fails if the batch may follow a gap.
     pub(super) fn check(&self) -> Result<(), BatchRejection> {
-        if self.0.as_ref().is_some_and(|has_gap| has_gap.load(Ordering::SeqCst)) {
+        if self.has_gap() {
             info!("a batch may follow one that has failed, and closes its connection");
             return Err(BatchRejection::Close);
         }
@@ -167,32 +180,54 @@ impl Drop for Turn {
     }
 }
 
-/// A turn of each connection whose refusal a partition remembers. If the partition is dropped with
-/// its refusals, these leave their gaps.
+/// The last batch that a partition has refused on each connection. The producer state forgets a
+/// refusal once the log has its batch, but a truncation can take that batch away again. If the
+/// partition is dropped, these turns leave their gaps.
 #[derive(Debug, Default)]
 pub(super) struct RefusedTurns {
-    /// By the address of the connection's flag. No result depends on their order.
-    turns: BTreeMap<usize, Turn>,
+    /// By their address.
+    turns: BTreeMap<usize, (Turn, Refusal)>,
     /// The length at which closed connections are removed.
     prune_at: usize,
 }
 
 impl RefusedTurns {
     /// Amortised O(log connections).
-    pub(super) fn insert(&mut self, turn: Turn) {
-        let Some(address) = turn.0.as_ref().map(|it| Arc::as_ptr(it).addr()) else { return };
+    pub(super) fn insert(&mut self, turn: Turn, refusal: Refusal) {
+        let Some(address) = turn.address() else { return };
         if self.turns.len() >= self.prune_at {
-            self.turns.retain(|_, it| it.0.as_ref().is_some_and(|it| !it.load(Ordering::SeqCst)));
+            self.turns.retain(|_, (turn, _)| !turn.has_gap());
             self.prune_at = 2 * self.turns.len();
         }
-        if let Some(earlier) = self.turns.insert(address, turn) {
+        if let Some((earlier, _)) = self.turns.insert(address, (turn, refusal)) {
             earlier.end();
         }
     }
 
-    pub(super) fn end_all(&mut self) {
-        if !self.turns.is_empty() {
-            core::mem::take(self).turns.into_values().for_each(Turn::end);
+    /// Forgets a producer's refusal once a further batch on that connection is in order. The refusal
+    /// would otherwise hold the producer back after retention has deleted its batches.
+    pub(super) fn remove(&mut self, next: &Turn, producer_id: i64) {
+        if let Some(address) = next.address()
+            && self.turns.get(&address).is_some_and(|(_, it)| it.batch.producer_id == producer_id)
+            && let Some((turn, _)) = self.turns.remove(&address)
+        {
+            turn.end();
         }
+    }
+
+    /// Ends the turns whose clients have nothing in flight any more.
+    pub(super) fn expire(&mut self, now: Timestamp) {
+        self.turns.retain(|_, (turn, refusal)| {
+            turn.0.take_if(|_| refusal.has_ended(now));
+            turn.0.is_some()
+        });
+    }
+
+    /// The refusals of the open connections. They are sorted, so that no result depends on an address.
+    pub(super) fn refusals(&self) -> Vec<Refusal> {
+        let open = self.turns.values().filter(|(turn, _)| !turn.has_gap());
+        let mut refusals: Vec<_> = open.map(|&(_, refusal)| refusal).collect();
+        sort_by_key(&mut refusals, |it| (it.deadline, it.batch, it.code.code()));
+        refusals
     }
 }

@@ -12,6 +12,7 @@ use super::batch::{Origin, ProducerBatch};
 use super::config::{ProducerConfig, ProducerConfigError};
 use super::connection::{BatchRejection, ClientBatch, RefusedTurns, Turn, error_or_unknown};
 use super::load::{PartitionProducersError, ProducerReplay};
+use super::refusals::{BatchSequence, Refusal};
 use super::states::ProducerStates;
 use super::validation::{FirstSequence, ProducerAppendError, ProducerVerdict};
 use crate::codec::{RecordBatch, RecordBatchError, set_offset_and_epoch};
@@ -30,8 +31,8 @@ const STORAGE_ERROR: ErrorCode = ErrorCode::KafkaStorageError;
 ///
 /// Keep one value for as long as the broker has the partition, also while that is offline, loads or
 /// follows. It remembers the batches that it has refused, through each load, so that no later batch
-/// overtakes them. If it is dropped with such refusals, their connections are closed at their next
-/// batch.
+/// overtakes them. If it is dropped, each connection whose last batch it has refused is closed at its
+/// next one.
 ///
 /// **It serves no transactions**, and rejects their batches with `INVALID_TXN_STATE`. A host with
 /// transactions changes to [`PartitionLog`](crate::broker::PartitionLog), and its log stays as it is.
@@ -160,6 +161,7 @@ impl PartitionProducers {
     ) -> Result<ProducerReplay, PartitionProducersError> {
         self.check_no_write(now)?;
         self.unload(now);
+        self.refused_turns.expire(now);
         self.phase = Phase::Loading;
         // An earlier load may have read batches that are gone.
         self.permit = Arc::new(());
@@ -167,7 +169,7 @@ impl PartitionProducers {
         Ok(ProducerReplay::new(states, start_offset, now, Arc::clone(&self.permit)))
     }
 
-    /// Ends a load that has replayed the log up to its end, `end_offset`. O(refusals).
+    /// Ends a load that has replayed the log up to its end, `end_offset`. O(n log n) in the refusals.
     ///
     /// # Errors
     /// [`Gap`](PartitionProducersError::Gap) or [`EndOffset`](PartitionProducersError::EndOffset) if
@@ -182,8 +184,10 @@ impl PartitionProducers {
             return Err(PartitionProducersError::Superseded);
         }
         self.replace_states(replay.finish(end_offset)?);
+        for refusal in self.refused_turns.refusals() {
+            self.states.inherit_refusal(refusal);
+        }
         self.phase = Phase::Loaded;
-        self.end_settled_turns();
         Ok(())
     }
 
@@ -211,9 +215,10 @@ impl PartitionProducers {
             Err(_) => return Err(self.refuse(batch, STORAGE_ERROR, now)),
         }
         let (batch, bytes, turn) = self.admit(batch, end_offset, now)?;
+        self.refused_turns.remove(&turn, batch.producer_id);
         let mut append = self.states.begin(Origin::Client);
         match self.states.push(&mut append, &batch) {
-            Err(error) => Err(self.reject(turn, error)),
+            Err(error) => Err(self.reject(&batch, turn, error, now)),
             Ok(ProducerVerdict::Duplicate(original)) => {
                 turn.end();
                 Ok(BatchDecision::Duplicate(original.first_offset()..original.last_offset + 1))
@@ -290,7 +295,6 @@ impl PartitionProducers {
                 Some((_, turn)) => turn.end(),
                 None => self.states.forget_ended_transactions(),
             }
-            self.end_settled_turns();
             return Ok(write.offsets);
         }
         if outcome != WriteOutcome::NotStored {
@@ -321,7 +325,7 @@ impl PartitionProducers {
         match self.admit(batch, 0, now) {
             Ok((batch, _, turn)) => {
                 let error = self.states.refuse(&batch, code, now);
-                self.reject(turn, error)
+                self.reject(&batch, turn, error, now)
             }
             Err(rejection) => rejection,
         }
@@ -336,9 +340,8 @@ impl PartitionProducers {
             return 0;
         }
         self.expired_at = now;
-        let expired = self.states.expire(now);
-        self.end_settled_turns();
-        expired
+        self.refused_turns.expire(now);
+        self.states.expire(now)
     }
 
     /// Sets the leader epoch that the next batches of clients are stored with. It is -1 at first,
@@ -444,19 +447,28 @@ impl PartitionProducers {
         };
         match self.states.check_order(&batch, now) {
             Ok(()) => Ok((batch, client.bytes, client.turn)),
-            Err(error) => Err(self.reject(client.turn, error)),
+            Err(error) => Err(self.reject(&batch, client.turn, error, now)),
         }
     }
 
-    fn reject(&mut self, turn: Turn, error: ProducerAppendError) -> BatchRejection {
-        // The state remembers neither of the first two, so their turns are dropped and leave a gap.
-        match error {
-            ProducerAppendError::TooManyRefusals { .. } => return BatchRejection::Close,
-            ProducerAppendError::Refused { code: ErrorCode::CorruptMessage } => drop(turn),
-            _ if error.code().is_retriable() => self.refused_turns.insert(turn),
-            _ => turn.end(),
+    fn reject(
+        &mut self,
+        batch: &ProducerBatch,
+        turn: Turn,
+        error: ProducerAppendError,
+        now: Timestamp,
+    ) -> BatchRejection {
+        if matches!(error, ProducerAppendError::TooManyRefusals { .. }) {
+            return BatchRejection::Close;
         }
-        BatchRejection::Respond(error.code())
+        let code = error.code();
+        match BatchSequence::of_batch(batch).and_then(|it| Refusal::new(it, code, now)) {
+            Some(refusal) => self.refused_turns.insert(turn, refusal),
+            // No state remembers `CORRUPT_MESSAGE`, so the batch leaves a gap in its connection.
+            None if code.is_retriable() => drop(turn),
+            None => turn.end(),
+        }
+        BatchRejection::Respond(code)
     }
 
     fn refuse_write(
@@ -466,17 +478,10 @@ impl PartitionProducers {
     ) -> BatchRejection {
         let Some((batch, turn)) = client else { return BatchRejection::Respond(STORAGE_ERROR) };
         let error = self.states.refuse(&batch, STORAGE_ERROR, now);
-        self.reject(turn, error)
+        self.reject(&batch, turn, error, now)
     }
 
-    fn end_settled_turns(&mut self) {
-        if self.states.refusals.is_empty() {
-            self.refused_turns.end_all();
-        }
-    }
-
-    /// Forgets the producers. They may have batches that the log has lost, and the refusal of such a
-    /// batch would count as settled.
+    /// Forgets the producers, which may differ from the log.
     fn unload(&mut self, now: Timestamp) {
         self.replace_states(ProducerStates::new(self.states.config.clone()));
         self.phase = Phase::Unloaded;

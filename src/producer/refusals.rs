@@ -26,8 +26,8 @@ const MAX_REFUSALS: usize = 1024;
 /// The key of the refusals that a log had no room for. No producer has this id.
 const ANY_PRODUCER: i64 = -1;
 
-/// The place of a batch among those of its producer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The place of a batch among those of its producer. Its `Ord` ignores that sequences wrap around.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BatchSequence {
     pub(crate) producer_id: i64,
     epoch: i16,
@@ -45,7 +45,7 @@ impl BatchSequence {
         Self::new(header.producer_id, header.producer_epoch, header.base_sequence)
     }
 
-    fn of_batch(batch: &ProducerBatch) -> Option<Self> {
+    pub(super) fn of_batch(batch: &ProducerBatch) -> Option<Self> {
         let Content::Data { base_sequence, .. } = batch.content else { return None };
         Self::new(batch.producer_id, batch.producer_epoch, base_sequence)
     }
@@ -357,9 +357,13 @@ impl ProducerStates {
     /// Takes over the refusals of a log that this one replaces.
     pub(crate) fn inherit_refusals(&mut self, refusals: Refusals) {
         for refusal in refusals.0.into_values().flat_map(|it| it.refusals) {
-            if !refusal.batch.is_settled_in(self.table.get(refusal.batch.producer_id)) {
-                self.refusals.insert(refusal);
-            }
+            self.inherit_refusal(refusal);
+        }
+    }
+
+    pub(super) fn inherit_refusal(&mut self, refusal: Refusal) {
+        if !refusal.batch.is_settled_in(self.table.get(refusal.batch.producer_id)) {
+            self.refusals.insert(refusal);
         }
     }
 

@@ -4,7 +4,9 @@ use super::{DAY_MS, NO_PRODUCER, Partition, STORAGE_ERROR, batch, damaged, encod
 use crate::events::without_host_mistakes;
 use crate::host::{TODAY, YEARS_AGO};
 use core::ops::Range;
+use kafka_coordination::ErrorCode;
 use kafka_coordination::WriteOutcome::{NotStored, Stored, Unknown};
+use kafka_coordination::producer::BatchRejection::Respond;
 use kafka_coordination::producer::PartitionProducersError::{
     self, Batch, Busy, EndOffset, Gap, NotLoaded, Producer, Superseded,
 };
@@ -86,6 +88,18 @@ fn the_retry_of_a_truncated_batch_is_not_overtaken_after_a_refusal_during_the_lo
     assert_eq!(partition.send(&connection, batch(7, 0)), STORAGE_ERROR);
     partition.producers.finish_load(replay, 0).unwrap();
     assert_eq!(partition.send(&connection, batch(7, 2)), STORAGE_ERROR);
+}
+
+#[test]
+fn a_refused_retry_of_a_stored_batch_is_not_overtaken_after_a_truncation() {
+    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    partition.send(&ProducerConnection::new(), batch(7, 0)).unwrap();
+    let code = ErrorCode::NotLeaderOrFollower;
+    assert_eq!(partition.refuse(&connection, batch(7, 0), code), Respond(code));
+    partition.producers.expire(TODAY);
+    partition.log.clear();
+    partition.load();
+    assert_eq!(partition.send(&connection, batch(7, 2)), Err(Respond(code)));
 }
 
 #[test]

@@ -253,21 +253,28 @@ fn an_offline_partition_keeps_its_order_through_a_load_while_the_others_go_on() 
 
 #[test]
 fn a_partition_whose_refusals_have_ended_closes_no_connection_when_it_is_dropped() {
-    let ends: [fn(&mut Partition); 3] = [
-        |it| assert_eq!(it.send(&ProducerConnection::new(), batch(7, 0)), Ok(0..2)),
-        |it| assert_eq!(it.producers.expire(TODAY.saturating_add(DAY_MS)), 0),
-        |it| {
-            it.log.push(batch(7, 0));
-            it.load();
-        },
-    ];
+    let ends: [fn(&mut Partition); 2] = [|it| _ = it.producers.expire(it.now), Partition::load];
     for end in ends {
+        for (ms, response) in [(299_999, Err(Close)), (300_000, Ok(0..2))] {
+            let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+            partition.fail(&connection, batch(7, 0), NotStored);
+            partition.fail(&connection, batch(7, 0), NotStored);
+            partition.now = TODAY.saturating_add(ms);
+            end(&mut partition);
+            drop(partition);
+            assert_eq!(Partition::new().send(&connection, batch(7, 0)), response);
+        }
+    }
+}
+
+#[test]
+fn only_its_own_producer_ends_the_refusal_of_a_connection() {
+    for (producer_id, response) in [(7, Ok(0..2)), (8, Err(Close))] {
         let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
         partition.fail(&connection, batch(7, 0), NotStored);
-        partition.fail(&connection, batch(7, 0), NotStored);
-        end(&mut partition);
+        partition.send(&connection, batch(producer_id, 0)).unwrap();
         drop(partition);
-        assert_eq!(Partition::new().send(&connection, batch(7, 0)), Ok(0..2));
+        assert_eq!(Partition::new().send(&connection, batch(7, 2)), response);
     }
 }
 

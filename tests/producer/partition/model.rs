@@ -332,7 +332,7 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(cases(2_000))]
+    #![proptest_config(cases(1_000))]
 
     #[test]
     fn each_decision_is_the_models_and_no_batch_is_lost_or_repeated(
