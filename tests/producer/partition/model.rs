@@ -245,7 +245,7 @@ impl World {
             || log.offsets_of(Sent { number: sent.number - 1, ..sent }).is_some();
         match decision {
             Ok(BatchDecision::Busy(batch)) => {
-                self.clients[sent.client].waiting = Some((sent, batch))
+                self.clients[sent.client].waiting = Some((sent, batch));
             }
             Ok(BatchDecision::Duplicate(offsets)) => {
                 assert!(log.is_loaded);
@@ -326,7 +326,7 @@ impl World {
             let headers = log.map(|it| *RecordBatch::read(it).unwrap().header());
             let own = headers.filter(|it| it.producer_id == PRODUCERS[client]);
             let numbers: Vec<_> = own.map(|it| it.base_sequence / 2).collect();
-            assert_eq!(numbers, Vec::from_iter(0..count));
+            assert_eq!(numbers, (0..count).collect::<Vec<_>>());
         }
     }
 }
