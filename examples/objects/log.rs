@@ -10,14 +10,15 @@ use kafka_coordination::{ErrorCode, Timestamp, WriteOutcome};
 // ]
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::io::{self, ErrorKind};
+use std::fs::File;
+use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 
 /// The times with which `ListOffsets` asks for the ends of a log.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
-/// An object store in a directory. A put is atomic, and fails if the name exists. Its calls block,
+/// An object store in a directory. A put is atomic and durable, and fails if the name exists. Its calls block,
 /// so the broker makes them in `block_in_place`.
 pub(crate) struct Store(pub(crate) PathBuf);
 
@@ -25,11 +26,21 @@ impl Store {
     pub(crate) fn put_if_absent(&self, name: &str, object: &[u8]) -> io::Result<()> {
         // A crash can leave this name as a link to a stored object, so it must never be used again.
         let temporary = self.0.join(format!("draft-{:032x}", rand::random::<u128>()));
-        let result = std::fs::write(&temporary, object)
+        let result = File::create(&temporary)
+            // Without the sync, a power failure could leave a torn object, which a load would accept.
+            .and_then(|mut file| file.write_all(object).and_then(|()| file.sync_all()))
             .and_then(|()| std::fs::hard_link(&temporary, self.0.join(name)));
         // A file that stays does no harm, and must not make a stored object look like a failure.
         _ = std::fs::remove_file(&temporary);
-        result
+        result.and_then(|()| self.sync_names())
+    }
+
+    /// Its error has no kind, since a caller must not conclude that an object is missing.
+    fn sync_names(&self) -> io::Result<()> {
+        if cfg!(unix) {
+            File::open(&self.0).and_then(|it| it.sync_all()).map_err(io::Error::other)?;
+        }
+        Ok(())
     }
 
     pub(crate) fn get(&self, name: &str) -> io::Result<Vec<u8>> {
@@ -43,6 +54,8 @@ impl Store {
     pub(crate) fn list(&self, prefix: &str) -> io::Result<Vec<String>> {
         let names = std::fs::read_dir(&self.0)?.map(|entry| Ok(entry?.file_name()));
         let mut names = names.collect::<io::Result<Vec<_>>>()?;
+        // A put may have stopped before its sync, and a load acknowledges what it finds.
+        self.sync_names()?;
         names.sort();
         let names = names.into_iter().filter_map(|name| name.into_string().ok());
         Ok(names.filter(|name| name.starts_with(prefix)).collect())
