@@ -114,7 +114,7 @@ fn produce(
         result => result?,
     };
     transaction.commit()?;
-    batch.mark_stored();
+    batch.mark_stored_after_judge();
     Ok(stored)
 }
 

@@ -7,7 +7,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
-use super::refusals::Refusal;
+use super::refusals::{BatchSequence, Refusal};
 use crate::codec::{BatchHeader, RecordBatch, RecordBatchError};
 use crate::error_code::ErrorCode;
 use crate::events::{info, warn};
@@ -111,7 +111,8 @@ impl ClientBatch {
     ///
     /// Nothing can remember that. So if clients retry after `code`, and the batch has a producer id,
     /// the result is [`Close`](BatchRejection::Close). That holds up the client's other partitions
-    /// too, so call [`refuse`](super::PartitionProducers::refuse) if you have the partition.
+    /// too. After any other code, a new producer's next batch can overtake this one. So call
+    /// [`refuse`](super::PartitionProducers::refuse) if you have the partition.
     pub fn reject(self, code: ErrorCode) -> BatchRejection {
         let code = error_or_unknown(code);
         if code.is_retriable() && self.turn.0.is_some() {
@@ -125,7 +126,7 @@ impl ClientBatch {
     /// Reports that the log has the batch, so that later ones may follow. It is only for a host that
     /// calls [`judge`](super::judge) in place of
     /// [`begin_write`](super::PartitionProducers::begin_write). O(1).
-    pub fn mark_stored(self) {
+    pub fn mark_stored_after_judge(self) {
         self.turn.end();
     }
 }
@@ -180,9 +181,9 @@ impl Drop for Turn {
     }
 }
 
-/// The last batch that a partition has refused on each connection. The producer state forgets a
-/// refusal once the log has its batch, but a truncation can take that batch away again. If the
-/// partition is dropped, these turns leave their gaps.
+/// The last batch that a partition has refused on each connection, with any error. The producer state
+/// keeps only retriable refusals, and only until the log has their batch, which a truncation can take
+/// away again. If the partition is dropped, these turns leave their gaps.
 #[derive(Debug, Default)]
 pub(super) struct RefusedTurns {
     /// By their address.
@@ -204,6 +205,12 @@ impl RefusedTurns {
         }
     }
 
+    /// Whether `batch` was sent behind its producer's refused batch on this connection, and is no retry.
+    pub(super) fn precedes(&self, turn: &Turn, batch: BatchSequence) -> bool {
+        let refused = turn.address().and_then(|it| self.turns.get(&it)).map(|(_, it)| it.batch);
+        refused.is_some_and(|it| it.producer_id == batch.producer_id && batch.follows(it))
+    }
+
     /// Forgets a producer's refusal once a further batch on that connection is in order. The refusal
     /// would otherwise hold the producer back after retention has deleted its batches.
     pub(super) fn remove(&mut self, next: &Turn, producer_id: i64) {
@@ -223,9 +230,9 @@ impl RefusedTurns {
         });
     }
 
-    /// The refusals of the open connections. They are sorted, so that no result depends on an address.
+    /// The retriable refusals of the open connections, sorted so that no result depends on an address.
     pub(super) fn refusals(&self) -> Vec<Refusal> {
-        let open = self.turns.values().filter(|(turn, _)| !turn.has_gap());
+        let open = self.turns.values().filter(|(turn, it)| !turn.has_gap() && it.is_retried());
         let mut refusals: Vec<_> = open.map(|&(_, refusal)| refusal).collect();
         sort_by_key(&mut refusals, |it| (it.deadline, it.batch, it.code.code()));
         refusals

@@ -25,6 +25,8 @@ use crate::write_outcome::WriteOutcome;
 const EXPIRY_INTERVAL_MS: u64 = 600_000;
 /// The error for a failed write, and for each batch until the next load. Clients retry after it.
 const STORAGE_ERROR: ErrorCode = ErrorCode::KafkaStorageError;
+/// The error for a batch that has come before its turn. All clients retry after it.
+const TOO_EARLY: ErrorCode = ErrorCode::NotEnoughReplicas;
 
 /// The idempotent producers of one partition. It decides whether a batch is written, and at which
 /// offsets. The records stay in the host's own log. [The module](super) begins with an example.
@@ -49,6 +51,7 @@ const STORAGE_ERROR: ErrorCode = ErrorCode::KafkaStorageError;
 /// | A write is reported as `Stored`, and is lost while its connection stays open. | Its records are lost. |
 /// | A write is reported as `NotStored`, and takes effect without moving the end offset that the host passes. | Its retry is stored twice. |
 /// | A write lands after the next load has begun, as that of a cancelled task can. | It overwrites an acknowledged batch, or its retry is stored twice. |
+/// | A load replays a batch that is torn or not durable, as after a crash or a failed sync. | Its retry is acknowledged as a duplicate, and its records are lost. |
 /// | The log joins or splits batches. | After a load, a retry matches no batch. The client fails, or stores it twice. |
 /// | A response that waits for replication is sent after a truncation or a change of the leader. | Records that are gone are acknowledged, or overtaken. |
 #[derive(Debug)]
@@ -91,6 +94,9 @@ pub enum BatchDecision {
     Duplicate(Range<i64>),
     /// Another write is under way. Pass the batch again when that one is finished, and before any
     /// later batch of its connection. A host that holds a lock through each write never gets this.
+    ///
+    /// If its producer's next batch is passed first, that one gets `NOT_ENOUGH_REPLICAS`, and the
+    /// client retries. Nothing keeps the order of batches without a producer id.
     Busy(ClientBatch),
 }
 
@@ -145,7 +151,12 @@ impl PartitionProducers {
 
     /// Forgets the producers, and begins to load them from a log that starts at `start_offset`.
     /// Call it also after a truncation. Until the load is finished, each batch gets
-    /// `KAFKA_STORAGE_ERROR`. O(producers).
+    /// `KAFKA_STORAGE_ERROR`, which loses its records with `acks=0`. So let batches wait for a load
+    /// that runs without the partition's lock. O(producers).
+    ///
+    /// **Replay only batches that are intact and durable**, since their retries are acknowledged. A
+    /// load verifies no checksums, so first cut off a torn tail, which can have its full length. After
+    /// a failed sync, a read can return what is only in the page cache: cut that off, or write it again.
     ///
     /// **No earlier write may still reach the storage**, not even one that has timed out.
     ///
@@ -198,7 +209,8 @@ impl PartitionProducers {
     /// # Errors
     /// `OUT_OF_ORDER_SEQUENCE_NUMBER`, `INVALID_PRODUCER_EPOCH`, `INVALID_RECORD` or
     /// `INVALID_TXN_STATE` for a wrong batch. `KAFKA_STORAGE_ERROR` unless the partition is loaded up
-    /// to `end_offset`. The error of a [refused](Self::refuse) batch that this one would overtake.
+    /// to `end_offset`. The error of a [refused](Self::refuse) batch that this one would overtake,
+    /// or `NOT_ENOUGH_REPLICAS` if that error is not retriable.
     pub fn begin_write(
         &mut self,
         batch: ClientBatch,
@@ -211,10 +223,25 @@ impl PartitionProducers {
         }
         match self.prepare_write(end_offset, now) {
             Ok(()) => {}
-            Err(PartitionProducersError::Busy) => return Ok(BatchDecision::Busy(batch)),
+            Err(PartitionProducersError::Busy) => {
+                // The host may pass the producer's next batch first, which must not overtake this one.
+                if let Some(sequence) = BatchSequence::of_header(batch.records().header()) {
+                    // Beyond the limit, a batch that leaves a gap closes its connection.
+                    _ = self.states.remember_refusal(sequence, TOO_EARLY, now);
+                }
+                return Ok(BatchDecision::Busy(batch));
+            }
             Err(_) => return Err(self.refuse(batch, STORAGE_ERROR, now)),
         }
         let (batch, bytes, turn) = self.admit(batch, end_offset, now)?;
+        // An unknown producer may begin at any sequence, so only its connection shows the gap. The
+        // client may split the refused batch, or repeat this one in a new epoch.
+        if let Some(sequence) = BatchSequence::of_batch(&batch)
+            && self.refused_turns.precedes(&turn, sequence)
+            && self.states.table.get(batch.producer_id).is_none()
+        {
+            return Err(self.reject(&batch, turn, sequence.held_back(TOO_EARLY), now));
+        }
         self.refused_turns.remove(&turn, batch.producer_id);
         let mut append = self.states.begin(Origin::Client);
         match self.states.push(&mut append, &batch) {
@@ -313,8 +340,13 @@ impl PartitionProducers {
     /// If clients retry after `code`, the producer's later batches get it too, until this one is
     /// stored. The connection's other partitions go on. O(log refusals).
     ///
+    /// After any other code, such as `MESSAGE_TOO_LARGE`, Java's client may split the batch and send
+    /// it again (KAFKA-8350). So if the producer is unknown, its later batches on this connection get
+    /// `NOT_ENOUGH_REPLICAS`, until it retries one or begins a new epoch.
+    ///
     /// The result is [`Close`](BatchRejection::Close) only if the connection has had a failure that
-    /// no partition remembers, or beyond [the limit on refusals](super#refusals).
+    /// no partition remembers, or beyond [the limit](super#refusals) of 1,024 refused producers. That
+    /// limit bounds the memory, and only a close keeps a forgotten batch from being overtaken.
     pub fn refuse(
         &mut self,
         batch: ClientBatch,
@@ -462,8 +494,8 @@ impl PartitionProducers {
             return BatchRejection::Close;
         }
         let code = error.code();
-        match BatchSequence::of_batch(batch).and_then(|it| Refusal::new(it, code, now)) {
-            Some(refusal) => self.refused_turns.insert(turn, refusal),
+        match BatchSequence::of_batch(batch).filter(|_| code != ErrorCode::CorruptMessage) {
+            Some(it) => self.refused_turns.insert(turn, Refusal::of_any_error(it, code, now)),
             // No state remembers `CORRUPT_MESSAGE`, so the batch leaves a gap in its connection.
             None if code.is_retriable() => drop(turn),
             None => turn.end(),

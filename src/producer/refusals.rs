@@ -65,12 +65,10 @@ impl BatchSequence {
     /// Whether the client may send records again that belong before this batch, if `previous` has failed
     /// directly before it on one connection. Java's client renumbers the batches in flight for a new
     /// epoch, so only the first batch of that epoch has none before it.
-    #[cfg(any(feature = "wire", test))]
     pub(crate) fn follows(self, previous: Self) -> bool {
         previous.precedes(self) || (self.has_later_epoch(previous) && self.sequence > 0)
     }
 
-    #[cfg(any(feature = "wire", test))]
     pub(crate) const fn has_later_epoch(self, other: Self) -> bool {
         self.epoch > other.epoch
     }

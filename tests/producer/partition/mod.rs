@@ -19,6 +19,8 @@ use kafka_coordination::{ErrorCode, Timestamp, WriteOutcome};
 type Response = Result<Range<i64>, BatchRejection>;
 
 const STORAGE_ERROR: Response = Err(Respond(ErrorCode::KafkaStorageError));
+const HELD_BACK: Response = Err(Respond(ErrorCode::NotEnoughReplicas));
+const TOO_LARGE: ErrorCode = ErrorCode::MessageTooLarge;
 const NO_PRODUCER: i64 = -1;
 const DAY_MS: i64 = 86_400_000;
 
@@ -135,11 +137,62 @@ fn a_wrong_batch_gets_an_error_that_clients_do_not_retry_and_holds_nothing_back(
     }
     let two_batches = [encode(next), encode(next)].concat();
     assert_eq!(partition.send(&connection, two_batches), Err(Respond(ErrorCode::InvalidRecord)));
-    let too_large = ErrorCode::MessageTooLarge;
-    assert_eq!(partition.refuse(&connection, encode(next), too_large), Respond(too_large));
+    assert_eq!(partition.refuse(&connection, encode(next), TOO_LARGE), Respond(TOO_LARGE));
     let denied = ErrorCode::TopicAuthorizationFailed;
     assert_eq!(connection.check(encode(next)).unwrap().reject(denied), Respond(denied));
     assert_eq!(partition.send(&connection, encode(next)), Ok(2..4));
+}
+
+#[test]
+fn no_batch_overtakes_a_first_one_that_is_split() {
+    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    let large = encode_records(header(7, 0), [(&b"key"[..], None); 4]).unwrap();
+    assert_eq!(partition.refuse(&connection, large, TOO_LARGE), Respond(TOO_LARGE));
+    partition.load();
+    assert_eq!([4, 6].map(|it| partition.send(&connection, batch(7, it))), [HELD_BACK; 2]);
+    assert_eq!(Partition::new().send(&connection, batch(7, 0)), Ok(0..2));
+    let retries = [0, 2, 4, 6].map(|it| partition.send(&connection, batch(7, it)));
+    assert_eq!(retries, [Ok(0..2), Ok(2..4), Ok(4..6), Ok(6..8)]);
+}
+
+#[test]
+fn a_client_that_gives_a_first_batch_up_goes_on_in_either_epoch_and_repeats_nothing() {
+    for (producer_epoch, base_sequence) in [(0, 2), (1, 0)] {
+        let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+        assert_eq!(partition.refuse(&connection, batch(7, 0), TOO_LARGE), Respond(TOO_LARGE));
+        assert_eq!(partition.send(&connection, batch(7, 2)), HELD_BACK);
+        let retry = || encode(BatchHeader { producer_epoch, ..header(7, base_sequence) });
+        assert_eq!(partition.send(&connection, retry()), Ok(0..2));
+        assert_eq!(partition.send(&ProducerConnection::new(), retry()), Ok(0..2));
+    }
+}
+
+#[test]
+fn a_client_whose_batches_are_all_refused_gets_each_error_and_holds_no_other_producer_back() {
+    for code in [TOO_LARGE, ErrorCode::TopicAuthorizationFailed] {
+        let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+        for sequence in (0..20).step_by(2) {
+            assert_eq!(partition.refuse(&connection, batch(7, sequence), code), Respond(code));
+        }
+        assert_eq!(partition.send(&connection, batch(8, 20)), Ok(0..2));
+        assert_eq!(partition.send(&connection, batch(7, 20)), HELD_BACK);
+    }
+}
+
+#[test]
+fn no_batch_overtakes_one_that_a_busy_partition_has_given_back() {
+    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    let write = partition.permit(&connection, batch(8, 0));
+    let [first, second] = [0, 2].map(|it| match partition.begin(&connection, batch(7, it)) {
+        Ok(BatchDecision::Busy(batch)) => batch,
+        other => panic!("{other:?}"),
+    });
+    partition.finish(write, Stored).unwrap();
+    assert_eq!(partition.producers.begin_write(second, 2, TODAY).err(), HELD_BACK.err());
+    let first = partition.producers.begin_write(first, 2, TODAY);
+    let Ok(BatchDecision::Write(first)) = first else { panic!("{first:?}") };
+    assert_eq!(partition.finish(first, Stored), Ok(2..4));
+    assert_eq!(partition.send(&connection, batch(7, 2)), Ok(4..6));
 }
 
 #[test]
@@ -221,7 +274,7 @@ fn a_host_of_judge_goes_on_after_each_stored_batch() {
         let checked = connection.check(batch(7, sequence)).unwrap();
         assert_eq!(checked.records().bytes(), batch(7, sequence));
         assert_eq!(checked.records().header().base_sequence, sequence);
-        checked.mark_stored();
+        checked.mark_stored_after_judge();
     }
 }
 

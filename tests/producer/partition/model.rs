@@ -1,7 +1,7 @@
 //! Compares each decision with a plain model, for clients that keep five batches in flight to each
 //! of two partitions. The model knows no refusals: it accepts a batch only if the log has all before it.
 
-use super::{NO_PRODUCER, Partition, Response, STORAGE_ERROR, batch, damaged};
+use super::{NO_PRODUCER, Partition, Response, STORAGE_ERROR, TOO_LARGE, batch, damaged};
 use crate::host::TODAY;
 use crate::seed::cases;
 use kafka_coordination::producer::BatchRejection::{Close, Respond};
@@ -25,6 +25,8 @@ enum Fault {
     Dropped,
     Missing,
     Offline,
+    /// The client sends its records again, as Java's does after a split.
+    TooLarge,
 }
 
 /// How a write ends.
@@ -44,6 +46,8 @@ enum Operation {
     Send(Option<Fault>),
     /// The client goes back to its oldest batch without an acknowledgement.
     Retry,
+    /// The host passes a later batch before the one that a busy partition has given back.
+    Overtake,
     Reconnect,
     End(Ending),
     BeginLoad,
@@ -63,6 +67,8 @@ fn operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
         24 => Just(Operation::Send(None)),
         2 => select(faults).prop_map(|it| Operation::Send(Some(it))),
+        1 => Just(Operation::Send(Some(Fault::TooLarge))),
+        4 => Just(Operation::Overtake),
         12 => Just(Operation::End(Ending::Stored)),
         4 => select(failures).prop_map(Operation::End),
         16 => select(&[Retry, Retry, Reconnect, BeginLoad, FinishLoad, FinishLoad, FinishLoad]),
@@ -90,6 +96,10 @@ struct Client {
     is_refused_by: [bool; PARTITIONS],
     /// Whether a partition that has refused one of its batches is replaced.
     may_close: bool,
+    /// Whether a batch was too large or overtaken, so that a later one may be out of order.
+    may_leave_gap: bool,
+    /// Whether the partition that has given the waiting batch back is not replaced.
+    is_awaited: bool,
 }
 
 impl Client {
@@ -167,6 +177,7 @@ impl World {
             Operation::Retry => {
                 self.clients[client].next[partition] = self.clients[client].oldest(partition);
             }
+            Operation::Overtake => self.overtake(client),
             Operation::Reconnect => self.clients[client].reconnect(),
             Operation::End(ending) => self.end_write(partition, ending),
             Operation::BeginLoad => self.logs[partition].begin_load(),
@@ -191,6 +202,21 @@ impl World {
         log.is_loaded = false;
         for client in &mut self.clients {
             client.may_close |= client.is_refused_by[partition];
+            client.is_awaited = false;
+        }
+    }
+
+    fn overtake(&mut self, index: usize) {
+        let client = &mut self.clients[index];
+        // Behind a batch that is too large, a change of the order looks like the client's retry.
+        let is_protected = client.is_awaited && !client.may_leave_gap;
+        let waiting = client
+            .waiting
+            .take_if(|(sent, _)| is_protected && self.logs[sent.partition].write.is_none());
+        if let Some((sent, batch)) = waiting {
+            client.may_leave_gap = true;
+            self.send(index, sent.partition, None);
+            self.clients[index].waiting = Some((sent, batch));
         }
     }
 
@@ -225,6 +251,14 @@ impl World {
                 assert_eq!(batch.reject(code), if has_producer { Close } else { Respond(code) });
                 client.must_close = has_producer;
             }
+            Some(Fault::TooLarge) => {
+                client.may_leave_gap = true;
+                client.is_refused_by[partition] = true;
+                let rejection = self.logs[partition].host.producers.refuse(batch, TOO_LARGE, TODAY);
+                if rejection != Respond(TOO_LARGE) {
+                    self.on_rejection(sent, rejection);
+                }
+            }
             Some(Fault::Offline) => {
                 let producers = &mut self.logs[partition].host.producers;
                 let rejection = producers.refuse(batch, ErrorCode::NotLeaderOrFollower, TODAY);
@@ -246,6 +280,7 @@ impl World {
         match decision {
             Ok(BatchDecision::Busy(batch)) => {
                 self.clients[sent.client].waiting = Some((sent, batch));
+                self.clients[sent.client].is_awaited = true;
             }
             Ok(BatchDecision::Duplicate(offsets)) => {
                 assert!(log.is_loaded);
@@ -269,7 +304,8 @@ impl World {
         let client = &mut self.clients[sent.client];
         match rejection {
             Respond(code) => {
-                assert!(code.is_retriable(), "{sent:?}: {code}");
+                let is_gap = client.may_leave_gap && code == ErrorCode::OutOfOrderSequenceNumber;
+                assert!(code.is_retriable() || is_gap, "{sent:?}: {code}");
                 client.is_refused_by[sent.partition] = true;
             }
             Close => {
