@@ -85,6 +85,7 @@ struct Sent {
 }
 
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "each is an independent fact of its history")]
 struct Client {
     connection: ProducerConnection,
     /// The batch that a busy partition has given back.
