@@ -50,7 +50,8 @@
 //! - [`producer`]: idempotent producers. A batch that a client sends again is stored once.
 //! - [`fetch`]: fetch sessions, which list only the partitions that have changed (KIP-227).
 //! - [`group`]: consumer groups of both protocols, and their committed offsets. Topic hashes decide
-//!   when a change of the metadata rebalances a group (KIP-1101).
+//!   when a change of the metadata rebalances a group (KIP-1101). With the feature `wire`,
+//!   `wire::stored_groups` serves them from frames and a table of keys.
 //! - [`kraft`]: the leader and the voters of the metadata quorum (KIP-853).
 //! - [`topology`]: which topology description of a streams group is stored, despite crashes
 //!   (KIP-1331).
@@ -193,9 +194,10 @@
 //! - `share`: share groups (KIP-932), with `group::share`, `broker::ShareShard` and
 //!   `broker::Persister`. These work without `std`. With `wire` also
 //!   `wire::dispatch::SharePartitionManager`, which serves their records.
-//! - `wire`: `wire::standalone`, `wire::dispatch`, and conversions to and from the crate `kafka-protocol` 0.18. A host
-//!   with another codec passes raw frames to `wire::decode_request`, and sends the bytes of
-//!   `wire::encode_response`. Without the feature it constructs the request types itself.
+//! - `wire`: `wire::standalone`, `wire::dispatch`, `wire::stored_groups`, and conversions to and from
+//!   the crate `kafka-protocol` 0.18. A host with another codec passes raw frames to
+//!   `wire::decode_request`, and sends the bytes of `wire::encode_response`. Without the feature it
+//!   constructs the request types itself.
 #![no_std]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -44,9 +44,9 @@
 //! (the broker that embeds this crate) passes in requests, the time, and the results of appends; it
 //! [polls](GroupCoordinator::poll) outputs, and executes them in order.
 //!
-//! Start at [`GroupCoordinator`], with the guide `docs/modules/group.md` and its host to copy,
-//! `examples/stored_groups`. On the `broker` layer, a [`GroupShard`](crate::broker::GroupShard) makes
-//! most calls for you.
+//! Most hosts need none of these calls. `wire::stored_groups` makes them for a broker that has a table
+//! of keys, and `docs/modules/group.md` is its guide. On the `broker` layer, a
+//! [`GroupShard`](crate::broker::GroupShard) makes most of them. Other hosts start at [`GroupCoordinator`].
 //!
 //! A broker that keeps committed offsets in a store of its own can take only the membership from the
 //! coordinator, and needs no log for it. Copy `examples/membership.rs` of the repository: it has the
@@ -208,6 +208,20 @@
 //! [`GroupCoordinator`] has an example of a consumer group (KIP-848). Classic-protocol and
 //! consumer-protocol members can share a group, which migrates online between the two group types.
 //! [`MigrationPolicy`] controls which migrations are allowed. They need no action by the host.
+//!
+//! [`GroupEnv::time`] is stored, so it must be the wall clock. A topic must keep its id across restarts,
+//! or its offsets are lost. The image's offset must rise with each new topic, also across restarts, or
+//! regular expressions can miss that topic. So store each change of the topics before `image_changed`.
+//!
+//! # Topics that are deleted
+//!
+//! A topic that is created again is another topic, so one member can still hold a partition of the old
+//! one while another gets that of the new one.
+//!
+//! After a crash between a topic's deletion and the tombstones of its offsets, those offsets stay until
+//! they expire. A new topic of that name does not get them, with two exceptions, in which a consumer can
+//! skip records: it calls `assign` and reads its offset while the topic is missing, or the offset was
+//! committed with a retention time (`OffsetCommit` 2 to 4).
 //!
 //! # Calls that a host leaves out
 //!

@@ -1,8 +1,9 @@
 //! Kafka's wire protocol: a whole broker, request handlers, and message codecs (feature `wire`).
 //!
-//! [`standalone`] is a whole broker as one type. [`dispatch`] serves the APIs of records, groups and
-//! transactions for a host of the [`broker`](crate::broker) layer. The rest of this module decodes,
-//! encodes and converts the messages of the [`kafka_protocol`] crate.
+//! [`standalone`] is a whole broker as one type, and [`stored_groups`] adds consumer groups to a broker
+//! that lacks them. [`dispatch`] serves the APIs of records, groups and transactions for a host of the
+//! [`broker`](crate::broker) layer. The rest of this module decodes, encodes and converts the messages
+//! of the [`kafka_protocol`] crate.
 //!
 //! [`decode_request`] decodes the requests of the APIs in [`request_versions`]: about half of
 //! Kafka's APIs, including the producer, consumer, group, transaction, topic, quorum and SASL APIs.
@@ -35,6 +36,7 @@ pub mod partition;
 #[doc(hidden)]
 pub mod producer;
 pub mod standalone;
+pub mod stored_groups;
 pub mod streams;
 pub mod transaction;
 
@@ -43,6 +45,7 @@ mod encode;
 mod error;
 mod hook;
 mod repeats;
+mod resolution;
 #[cfg(feature = "share")]
 mod share_state;
 #[cfg(feature = "access")]

@@ -367,6 +367,12 @@ impl GroupConfig {
         self
     }
 
+    /// The maximum size of one write.
+    #[cfg(feature = "wire")]
+    pub(crate) const fn batch_max_bytes(&self) -> usize {
+        self.offsets.batch_max_bytes
+    }
+
     /// Whether streams groups or share groups are enabled.
     #[cfg(feature = "wire")]
     pub(crate) const fn enables_other_group_types(&self) -> bool {

@@ -73,7 +73,12 @@ impl Call {
 }
 
 type StartFn<S> = Box<
-    dyn FnOnce(&mut S, &mut PartitionLog, RequestId, &mut <S as Shard>::Env<'_>) -> Option<Reply>
+    dyn FnOnce(
+            &mut S,
+            Option<&mut PartitionLog>,
+            RequestId,
+            &mut <S as Shard>::Env<'_>,
+        ) -> Option<Reply>
         + Send
         + Sync,
 >;
@@ -102,7 +107,19 @@ impl<S: Shard> ShardCall<S> {
         + Sync
         + 'static,
     ) -> Self {
-        Self { partition, start: Box::new(start) }
+        let start: StartFn<S> = Box::new(|shard, log, request, env| match log {
+            Some(log) => start(shard, log, request, env),
+            None => Some(Reply::missing()),
+        });
+        Self { partition, start }
+    }
+
+    /// Creates a call that needs only the shard.
+    pub(super) fn without_log(
+        partition: u32,
+        start: impl FnOnce(&mut S, RequestId, &mut S::Env<'_>) -> Option<Reply> + Send + Sync + 'static,
+    ) -> Self {
+        Self { partition, start: Box::new(|shard, _, request, env| start(shard, request, env)) }
     }
 
     /// Creates a call whose reply is deferred until the coordinator responds.
@@ -110,7 +127,7 @@ impl<S: Shard> ShardCall<S> {
         partition: u32,
         start: impl FnOnce(&mut S, RequestId, &mut S::Env<'_>) + Send + Sync + 'static,
     ) -> Self {
-        Self::new(partition, |shard, _, request, env| {
+        Self::without_log(partition, |shard, request, env| {
             start(shard, request, env);
             None
         })
@@ -122,7 +139,7 @@ impl<S: Shard> ShardCall<S> {
         partition: u32,
         read: impl FnOnce(&mut S, &S::Env<'_>) -> Result<T, ErrorCode> + Send + Sync + 'static,
     ) -> Self {
-        Self::new(partition, |shard, _, _, env| Some(Reply::value(read(shard, env))))
+        Self::without_log(partition, |shard, _, env| Some(Reply::value(read(shard, env))))
     }
 
     /// The shard's partition of the internal topic. A broker that does not lead this partition
@@ -150,7 +167,18 @@ impl<S: Shard> ShardCall<S> {
             error!(%topic, partition, expected = self.partition, "call on the wrong partition");
             return Some(ErrorCode::NotCoordinator.into());
         }
-        (self.start)(shard, log, request, env)
+        (self.start)(shard, Some(log), request, env)
+    }
+
+    /// Like [`start`](Self::start), for the only shard of a broker that has no log for it. A call
+    /// that needs the log, as those of transactions do, fails.
+    pub(in crate::wire) fn start_without_log(
+        self,
+        shard: &mut S,
+        request: RequestId,
+        env: &mut S::Env<'_>,
+    ) -> Option<Reply> {
+        (self.start)(shard, None, request, env)
     }
 }
 

@@ -61,7 +61,7 @@ pub(super) fn join_group(request: JoinGroupRequest, context: &Context<'_>) -> Ex
 pub(super) fn sync_group(request: SyncGroupRequest, context: &Context<'_>) -> Exchange {
     let version = context.version();
     let partition = context.group_partition(&request.group_id);
-    let call = GroupCall::new(partition, move |shard, _, id, env| {
+    let call = GroupCall::without_log(partition, move |shard, id, env| {
         let started =
             with_sync_group(&request, version, |it| shard.coordinator().sync(id, it, env));
         started.err().map(|error| GroupResponse::SyncGroup(Err(error)).into())

@@ -2,7 +2,6 @@
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::client::Client;
@@ -12,9 +11,7 @@ use super::logs::Logs;
 use super::{Broker, BrokerConfig, ConnectionId};
 use crate::broker::{GroupShard, LogError, PartitionLog, Shard as _, TransactionShard, WriteQueue};
 use crate::error_code::ErrorCode;
-use crate::events::warn;
-use crate::group::{GroupEnv, GroupOutput, ResolvedExpressions};
-use crate::metadata::{MetadataImage as _, TopicView};
+use crate::group::{GroupEnv, GroupOutput};
 use crate::request_id::RequestId;
 use crate::time::Monotonic;
 use crate::topic::TopicPartition;
@@ -22,10 +19,8 @@ use crate::transaction::{
     MarkId, MarkOutcome, ProducerIdSlot, TransactionEnv, TransactionMarker, TransactionOutput,
 };
 use crate::transaction_version::TransactionVersion;
-use crate::wire::dispatch::{AdmissionCall, Call, CallId, Operation, Reply, Resource};
-
-/// The limit on the regular expressions of a group times the topics. Matching them stops all else.
-const MAX_REGEX_MATCHES: usize = 10_000_000;
+use crate::wire::dispatch::{AdmissionCall, Call, CallId, Reply, Resource};
+use crate::wire::resolution::Resolution;
 
 /// How many timeouts of each coordinator one poll handles. An expiry of all offsets or transactional ids
 /// comes as many of them.
@@ -250,28 +245,13 @@ impl Broker {
         self.coordinators.needs_poll = false;
     }
 
-    /// Without the client it is not known which topics may be seen, and the group tries again.
     fn resolve_regexes(&mut self, group_id: &str, regexes: &[Box<str>], client: Option<&Client>) {
         let image = self.logs.image.clone();
-        let is_affordable = regexes.len().saturating_mul(image.topic_count()) <= MAX_REGEX_MATCHES;
-        let Some(client) = client.filter(|_| is_affordable) else {
-            warn!(group = group_id, is_affordable, "regular expressions cannot be resolved");
-            return self.with_groups(|shard, _, env, _| shard.resolved(group_id, None, env));
-        };
-        let matching = |regex: &str| {
-            let Some(matches) = self.config.compile_regex(regex) else { return Vec::new() };
-            let names = image.topics().map(TopicView::name).filter(|name| matches(name));
-            names.filter(|name| client.allows(Operation::Describe, Resource::Topic(name))).collect()
-        };
-        let names: Vec<Vec<&str>> = regexes.iter().map(|regex| matching(regex)).collect();
-        let topics: Vec<_> =
-            regexes.iter().zip(&names).map(|(regex, it)| (&**regex, &**it)).collect();
-        let resolved = ResolvedExpressions {
-            image_offset: image.offset(),
-            started: self.time,
-            topics: &topics,
-        };
-        self.with_groups(|shard, _, env, _| shard.resolved(group_id, Some(&resolved), env));
+        let compile = |regex: &str| self.config.compile_regex(regex);
+        let allows =
+            client.map(|it| |operation, resource: Resource<'_>| it.allows(operation, resource));
+        let resolution = Resolution::new(group_id, regexes, &image, compile, allows);
+        self.with_groups(|shard, _, env, _| resolution.report(shard, env));
     }
 
     pub(super) fn handle_coordinator_timeouts(&mut self) {

@@ -629,7 +629,7 @@ impl fmt::Debug for Broker {
 
 /// Returns 62 random bits, so that a counter can start there.
 #[allow(clippy::cast_possible_truncation, reason = "these bits of an id are all random")]
-fn random_bits(random: &mut dyn Random) -> u64 {
+pub(super) fn random_bits(random: &mut dyn Random) -> u64 {
     random_id(random) as u64 & (u64::MAX >> 2)
 }
 

@@ -1,0 +1,189 @@
+//! Frames in, and frames out. `dispatch` does all that is between.
+
+use alloc::boxed::Box;
+use bytes::{Bytes, BytesMut};
+use core::net::IpAddr;
+use core::ops::RangeInclusive;
+use kafka_protocol::messages::{ApiKey, RequestHeader};
+
+use super::{StoredGroups, StoredGroupsOutput};
+use crate::error_code::ErrorCode;
+use crate::events::{info, warn};
+use crate::request_id::RequestId;
+use crate::time::Clock;
+use crate::wire::dispatch::{self, Call, Context, Exchange, Operation, Reply, Resource};
+use crate::wire::resolution::Resolution;
+use crate::wire::{Preamble, WireError, decode_request, encode_response};
+
+/// The last version of `OffsetCommit` and `OffsetFetch` that has the names of topics.
+const OFFSETS_WITH_NAMES: i16 = 9;
+
+type Authorizer = Box<dyn Fn(Operation, Resource<'_>) -> bool + Send + Sync>;
+
+/// A request without a response yet. It does not keep the frame, since it can wait for minutes.
+pub(super) struct Request {
+    id: RequestId,
+    preamble: Preamble,
+    client: IpAddr,
+    authorizer: Authorizer,
+    exchange: Exchange,
+}
+
+impl StoredGroups {
+    /// The API keys to pass to [`request`](Self::request), each with the versions to list in
+    /// `ApiVersions`. They never change for one value, but a later release can add some.
+    pub fn apis(&self) -> impl Iterator<Item = (i16, RangeInclusive<i16>)> + use<> {
+        let has_topic_ids = self.has_topic_ids;
+        dispatch::APIS.into_iter().filter_map(move |(key, versions)| {
+            let versions = match key {
+                ApiKey::ConsumerGroupHeartbeat | ApiKey::ConsumerGroupDescribe if has_topic_ids => {
+                    versions
+                }
+                ApiKey::OffsetCommit | ApiKey::OffsetFetch if !has_topic_ids => {
+                    *versions.start()..=OFFSETS_WITH_NAMES
+                }
+                ApiKey::JoinGroup
+                | ApiKey::SyncGroup
+                | ApiKey::Heartbeat
+                | ApiKey::LeaveGroup
+                | ApiKey::OffsetCommit
+                | ApiKey::OffsetFetch
+                | ApiKey::OffsetDelete
+                | ApiKey::DeleteGroups
+                | ApiKey::DescribeGroups
+                | ApiKey::ListGroups => versions,
+                _ => return None,
+            };
+            Some((key as i16, versions))
+        })
+    }
+
+    /// Passes in a request: `frame` has its header and body, without the length before them.
+    ///
+    /// Each request gets one [`Respond`](StoredGroupsOutput::Respond) or
+    /// [`Disconnect`](StoredGroupsOutput::Disconnect) with its `id`. A `JoinGroup` can wait for minutes,
+    /// and later requests can overtake it. So, as in Kafka, pass in the next request of a connection only
+    /// after the response. Limit the size of frames too, since [decoding](decode_request) amplifies it.
+    ///
+    /// `authorizer` returns whether the principal of this request may perform an operation. It is called
+    /// for [the checks of Kafka](crate::wire::group#access-control), and kept until the response. A
+    /// broker without ACLs passes `|_, _| true`.
+    pub fn request(
+        &mut self,
+        id: RequestId,
+        frame: Bytes,
+        client: IpAddr,
+        authorizer: impl Fn(Operation, Resource<'_>) -> bool + Send + Sync + 'static,
+        clock: &impl Clock,
+    ) {
+        self.warn_if_poll_is_overdue(clock.monotonic());
+        match self.decode(id, frame, client, Box::new(authorizer)) {
+            Ok(request) => {
+                self.last_id += 1;
+                self.advance(self.last_id, request, clock);
+            }
+            Err(error) => {
+                info!(%client, %error, "a request of the groups is malformed or not served");
+                self.outputs.push_back(StoredGroupsOutput::Disconnect { request: id });
+            }
+        }
+        self.drain(clock);
+    }
+
+    fn decode(
+        &self,
+        id: RequestId,
+        frame: Bytes,
+        client: IpAddr,
+        authorizer: Authorizer,
+    ) -> Result<Request, WireError> {
+        let preamble @ Preamble { api_key, api_version, .. } = Preamble::read(&frame)?;
+        let unsupported = || WireError::UnsupportedApi { api_key };
+        let (_, versions) = self.apis().find(|it| it.0 == api_key).ok_or_else(unsupported)?;
+        if !versions.contains(&api_version) {
+            let (first, last) = versions.into_inner();
+            return Err(WireError::UnsupportedVersion {
+                api_key,
+                version: api_version,
+                first,
+                last,
+            });
+        }
+        let (header, body) = decode_request(frame)?;
+        let is_valid = |regex: &str| (self.compile_regex)(regex).is_some();
+        let context = self.context(&header, client, &authorizer).with_topic_regexes(&is_valid);
+        let exchange = Exchange::new(body, &context).map_err(|_| unsupported())?;
+        Ok(Request { id, preamble, client, authorizer, exchange })
+    }
+
+    /// All groups are in one shard, and there is none for transactions.
+    fn context<'a>(
+        &'a self,
+        header: &'a RequestHeader,
+        client: IpAddr,
+        authorizer: &'a Authorizer,
+    ) -> Context<'a> {
+        Context::new(header, client, &self.inputs.image, 1, 0).with_authorizer(authorizer)
+    }
+
+    /// Starts the calls of a request, and responds if none has to wait.
+    fn advance(&mut self, key: u64, mut request: Request, clock: &dyn Clock) {
+        while let Some((call_id, call)) = request.exchange.next_call() {
+            self.last_id += 1;
+            let (id, env) = (RequestId(self.last_id), &mut self.inputs.env(clock));
+            let reply = match call {
+                Call::Group(call) => call.start_without_log(&mut self.shard, id, env),
+                _ => Some(ErrorCode::NotCoordinator.into()),
+            };
+            match reply {
+                Some(reply) => request.exchange.complete(call_id, reply),
+                None => _ = self.calls.insert(id, (key, call_id)),
+            }
+        }
+        if request.exchange.is_complete() {
+            let output = self.response(request);
+            self.outputs.push_back(output);
+        } else {
+            self.requests.insert(key, request);
+        }
+    }
+
+    fn response(&self, request: Request) -> StoredGroupsOutput {
+        let Request { id: request, preamble, client, authorizer, exchange } = request;
+        let header = RequestHeader::default().with_request_api_version(preamble.api_version);
+        let response = exchange.into_response(&self.context(&header, client, &authorizer));
+        let mut frame = BytesMut::new();
+        match encode_response(preamble, &response, &mut frame) {
+            Ok(()) => StoredGroupsOutput::Respond { request, frame: frame.freeze() },
+            Err(error) => {
+                warn!(%client, %error, "a response of the groups cannot be encoded");
+                StoredGroupsOutput::Disconnect { request }
+            }
+        }
+    }
+
+    pub(super) fn complete_call(&mut self, call: RequestId, reply: Reply, clock: &dyn Clock) {
+        let waiting = self.calls.remove(&call);
+        debug_assert!(waiting.is_some(), "the coordinator responds once to each call");
+        if let Some((key, call_id)) = waiting
+            && let Some(mut request) = self.requests.remove(&key)
+        {
+            request.exchange.complete(call_id, reply);
+            self.advance(key, request, clock);
+        }
+    }
+
+    /// The coordinator asks for this before it responds to `call`, so its authorizer is still known.
+    pub(super) fn resolve_regexes(
+        &mut self,
+        call: RequestId,
+        group_id: &str,
+        regexes: &[Box<str>],
+        clock: &dyn Clock,
+    ) {
+        let request = self.calls.get(&call).and_then(|(key, _)| self.requests.get(key));
+        let (image, allows) = (self.inputs.image.clone(), request.map(|it| &it.authorizer));
+        Resolution::new(group_id, regexes, &image, &self.compile_regex, allows)
+            .report(&mut self.shard, &mut self.inputs.env(clock));
+    }
+}
