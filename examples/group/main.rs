@@ -4,10 +4,10 @@
 //! rebalances the group (KIP-1101). So does a replica that moves to another rack, and the host's
 //! own assignor lets the partition follow it. Each record is read once.
 //!
-//! Copy `examples/stored_groups`, and not this folder. This log cannot fail and needs no sync, so it
-//! has only a part of step 4 of `docs/modules/group.md`, and on a disk would lose acknowledged
-//! commits. It leaves out step 6, so consumers cannot subscribe to a pattern. It installs no
-//! `tracing` subscriber, and so sees no warning of the crate.
+//! Follow `docs/modules/group.md`, and not this folder. This log cannot fail and needs no sync,
+//! so this code would lose acknowledged commits on a disk. It resolves no regular expressions,
+//! so consumers cannot subscribe to a pattern. It installs no `tracing` subscriber, and so sees no
+//! warning of the crate.
 //!
 //! `cargo run -p kafka-coordination-tour --bin group`
 

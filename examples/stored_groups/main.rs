@@ -4,9 +4,9 @@
 //!
 //! | file | in your broker |
 //! | --- | --- |
-//! | `host.rs`, `requests.rs`, `store.rs` | Copy them as they are. |
-//! | `file.rs` | Copy it, or implement `Store` for a table of your database. |
-//! | `topics.rs`, `topic_requests.rs` | Copy them, or implement `Image` for your metadata. |
+//! | `groups.rs` | It has all calls of `StoredGroups`. Adapt it to your threads or tasks. |
+//! | `store.rs`, `file.rs` | Copy them, or implement `Store` for a table of your database. |
+//! | `topics.rs`, `topic_requests.rs` | They stand in for your metadata. |
 //! | `server.rs` | It stands in for your sockets and your other APIs. |
 //! | `main.rs` | It has the threads, and chooses the store and the image. |
 //!
@@ -18,30 +18,30 @@
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 
 mod file;
-mod host;
-mod requests;
+mod groups;
 mod server;
 mod store;
 mod topic_requests;
 mod topics;
 
 use file::{FileStore, SystemDisk};
-use host::{Host, Inputs};
+use groups::{Completion, Host, Job};
 use kafka_coordination::SystemClock;
 use kafka_coordination::group::GroupConfig;
 use kafka_coordination::metadata::MetadataImage;
+use kafka_coordination::wire::bytes::Bytes;
 use kafka_coordination::wire::kafka_protocol::messages::ResponseKind;
 use rand::rngs::StdRng;
-use requests::Request;
+use server::{Request, Server};
 use std::error::Error;
 use std::io::{self, Write};
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener};
 use std::path::Path;
 use std::process::{self, ExitCode};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 use std::{env, panic, thread};
-use store::{Completion, Job, Store};
+use store::Store;
 use topics::Topics;
 
 /// By how many bytes a file may exceed twice its size after the last compaction.
@@ -50,6 +50,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An input of the thread that owns the host.
 enum Event {
+    GroupRequest(Bytes, IpAddr, Sender<Bytes>),
     Request(Box<Request>, Sender<ResponseKind>),
     Completed(Completion),
 }
@@ -66,7 +67,7 @@ fn start_writer(mut store: impl Store + Send + 'static, events: Sender<Event>) -
 }
 
 /// A write of the topics that hangs stops the thread of the host, so another thread has to report
-/// it. The coordinator itself warns of a write of the groups that hangs.
+/// it. `StoredGroups` itself warns of a write of the groups that hangs.
 fn warn_without_turns(turns: &Receiver<()>) {
     loop {
         thread::sleep(WARNING_INTERVAL);
@@ -94,37 +95,29 @@ fn run(directory: &Path, port: u16) -> Result<(), Box<dyn Error>> {
     }
 
     // With Kafka's heartbeat interval of five seconds, each step of a rebalance takes that long.
-    let config = GroupConfig::default()
-        .with_consumer_heartbeat_interval_ms(1000, (1000, 15_000))
-        .with_hash_seed(rand::random());
-    config.validate()?;
-    let inputs = Inputs {
-        clock: Box::new(SystemClock::new()),
-        random: Box::new(rand::make_rng::<StdRng>()),
-        image: topics.image(),
-    };
+    let config = GroupConfig::default().with_consumer_heartbeat_interval_ms(1000, (1000, 15_000));
     let (sender, events) = mpsc::channel();
-    let mut host = Host::new(config, inputs, start_writer(store, sender.clone()));
+    let (random, writer) = (rand::make_rng::<StdRng>(), start_writer(store, sender.clone()));
+    let mut host = Host::new(config, topics.image(), random, SystemClock::new(), writer)?;
 
     let listener = TcpListener::bind((server::ADDRESS, port));
     let listener = listener.map_err(|error| format!("port {port}: {error}"))?;
     let address = listener.local_addr()?;
-    thread::spawn(move || server::accept(&listener, sender));
+    let server = Server { events: sender, group_apis: host.apis() };
+    thread::spawn(move || server::accept(&listener, server));
     _ = writeln!(io::stdout(), "listening on {address}");
 
     loop {
         _ = turn.try_send(());
-        let timeout = host.handle_timeouts().unwrap_or(Duration::MAX);
+        let timeout = host.poll()?.unwrap_or(Duration::MAX);
         match events.recv_timeout(timeout.min(WARNING_INTERVAL / 2)) {
+            Ok(Event::GroupRequest(frame, client, reply)) => host.request(frame, client, reply),
             Ok(Event::Completed(result)) => host.completed(result).map_err(in_file("groups"))?,
             Ok(Event::Request(request, reply)) => {
                 let changed = topic_requests::respond(&request.body, &mut topics, &mut host);
                 let response = changed.map_err(in_file("topics"))?;
-                match response.or_else(|| server::discover(&request, host.image(), address.port()))
-                {
-                    Some(response) => _ = reply.send(response),
-                    None => host.request(*request, reply),
-                }
+                let discover = || server::discover(&request, &topics.image(), address.port());
+                _ = response.or_else(discover).map(|response| reply.send(response));
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(error @ RecvTimeoutError::Disconnected) => return Err(error.into()),

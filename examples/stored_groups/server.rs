@@ -3,22 +3,21 @@
 //! There are no records: each partition is empty, and nothing can be produced.
 
 use crate::Event;
-use crate::host::Image;
-use crate::requests::{self, Request};
+use crate::groups::MAX_METADATA;
 use kafka_coordination::ErrorCode;
-use kafka_coordination::metadata::TopicView;
+use kafka_coordination::metadata::{ClusterImage, TopicView};
 use kafka_coordination::wire::bytes::{Bytes, BytesMut};
 use kafka_coordination::wire::dispatch::{self, Context};
 use kafka_coordination::wire::kafka_protocol::messages::{
-    ApiKey, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, RequestKind,
-    ResponseKind,
+    ApiKey, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, RequestHeader,
+    RequestKind, ResponseKind,
     fetch_response::{FetchableTopicResponse, PartitionData},
     list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse},
 };
 use kafka_coordination::wire::{Preamble, decode_request, encode_response};
 use std::error::Error;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{IpAddr, TcpListener, TcpStream};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
@@ -34,7 +33,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 const APIS: [(ApiKey, RangeInclusive<i16>); 9] = [
     (ApiKey::ApiVersions, 0..=4),
-    (ApiKey::Metadata, 0..=13),
+    (ApiKey::Metadata, 0..=MAX_METADATA),
     (ApiKey::FindCoordinator, 0..=6),
     (ApiKey::ListOffsets, 1..=7),
     (ApiKey::Fetch, 4..=12),
@@ -45,17 +44,30 @@ const APIS: [(ApiKey, RangeInclusive<i16>); 9] = [
     (ApiKey::DeleteTopics, 1..=5),
 ];
 
+/// A decoded request for the topics, and the address of its client.
+pub(crate) struct Request {
+    pub(crate) header: RequestHeader,
+    pub(crate) body: RequestKind,
+    pub(crate) client: IpAddr,
+}
+
+/// What all connections share.
+pub(crate) struct Server {
+    pub(crate) events: Sender<Event>,
+    pub(crate) group_apis: Vec<(i16, RangeInclusive<i16>)>,
+}
+
 /// Gives each connection a thread.
-pub(crate) fn accept(listener: &TcpListener, events: Sender<Event>) {
-    let events = Arc::new(events);
+pub(crate) fn accept(listener: &TcpListener, server: Server) {
+    let server = Arc::new(server);
     for client in listener.incoming() {
         let started = client.and_then(|client| {
-            if Arc::strong_count(&events) > MAX_CONNECTIONS {
+            if Arc::strong_count(&server) > MAX_CONNECTIONS {
                 return Err(io::Error::other("there are `MAX_CONNECTIONS` already"));
             }
-            let events = Arc::clone(&events);
+            let server = Arc::clone(&server);
             thread::Builder::new().spawn(move || {
-                if let Err(error) = serve(&client, &events) {
+                if let Err(error) = serve(&client, &server) {
                     tracing::info!(%error, "connection closed");
                 }
             })
@@ -68,7 +80,7 @@ pub(crate) fn accept(listener: &TcpListener, events: Sender<Event>) {
 }
 
 /// Handles one request after the other, until the client disconnects or sends an invalid one.
-fn serve(mut client: &TcpStream, events: &Sender<Event>) -> Result<(), Box<dyn Error>> {
+fn serve(mut client: &TcpStream, server: &Server) -> Result<(), Box<dyn Error>> {
     client.set_nodelay(true)?;
     client.set_read_timeout(Some(IDLE_TIMEOUT))?;
     client.set_write_timeout(Some(IDLE_TIMEOUT))?;
@@ -76,9 +88,15 @@ fn serve(mut client: &TcpStream, events: &Sender<Event>) -> Result<(), Box<dyn E
     while !reader.fill_buf()?.is_empty() {
         let frame = read_frame(&mut reader)?;
         let preamble = Preamble::read(&frame)?;
-        let response = respond(preamble, frame, client, events)?;
-        let mut bytes = BytesMut::new();
-        encode_response(preamble, &response, &mut bytes)?;
+        let bytes = if server.group_apis.iter().any(|(key, _)| *key == preamble.api_key) {
+            let (reply, response) = mpsc::channel();
+            server.events.send(Event::GroupRequest(frame, client.peer_addr()?.ip(), reply))?;
+            response.recv()?
+        } else {
+            let mut bytes = BytesMut::new();
+            encode_response(preamble, &respond(preamble, frame, client, server)?, &mut bytes)?;
+            bytes.freeze()
+        };
         client.write_all(&[&u32::try_from(bytes.len())?.to_be_bytes(), &*bytes].concat())?;
     }
     Ok(())
@@ -100,13 +118,15 @@ fn respond(
     Preamble { api_key, api_version, .. }: Preamble,
     frame: Bytes,
     client: &TcpStream,
-    events: &Sender<Event>,
+    Server { events, group_apis }: &Server,
 ) -> Result<ResponseKind, Box<dyn Error>> {
-    let apis = || APIS.into_iter().chain(requests::APIS);
-    let is_served = apis().any(|(key, it)| key as i16 == api_key && it.contains(&api_version));
+    let is_served =
+        APIS.iter().any(|(key, it)| *key as i16 == api_key && it.contains(&api_version));
     if api_key == ApiKey::ApiVersions as i16 {
-        let response =
-            dispatch::api_versions_response(api_version, apis(), &[("group.version", 1)]);
+        let groups = group_apis.iter().cloned();
+        let groups = groups.filter_map(|(key, it)| Some((ApiKey::try_from(key).ok()?, it)));
+        let apis = APIS.into_iter().chain(groups);
+        let response = dispatch::api_versions_response(api_version, apis, &[("group.version", 1)]);
         // A newer client retries with a version of this response.
         let error = if is_served { ErrorCode::None } else { ErrorCode::UnsupportedVersion };
         return Ok(response.with_error_code(error.code()).into());
@@ -156,7 +176,7 @@ fn list_offsets(request: ListOffsetsRequest) -> ListOffsetsResponse {
 }
 
 /// The response to `Metadata` or `FindCoordinator`. `None` for any other request.
-pub(crate) fn discover(request: &Request, image: &impl Image, port: u16) -> Option<ResponseKind> {
+pub(crate) fn discover(request: &Request, image: &ClusterImage, port: u16) -> Option<ResponseKind> {
     let context = Context::new(&request.header, request.client, image, 1, 0);
     let node = (NODE_ID, ADDRESS, port);
     match &request.body {

@@ -2,23 +2,22 @@
 //!
 //! Such requests are rare, so the groups wait while a change is stored.
 
-use crate::host::Host;
+use crate::groups::Host;
 use crate::store::Store;
 use crate::topics::{Change, Topics};
-use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::wire::kafka_protocol::messages::{
     CreatePartitionsResponse, CreateTopicsResponse, DeleteTopicsResponse, RequestKind,
     ResponseKind, create_partitions_response::CreatePartitionsTopicResult,
     create_topics_response::CreatableTopicResult, delete_topics_response::DeletableTopicResult,
 };
-use kafka_coordination::{ErrorCode, TopicId};
+use kafka_coordination::{Clock, ErrorCode, TopicId};
 use std::io;
 
 /// Returns `None` for a request of another API.
 pub(crate) fn respond(
     request: &RequestKind,
     topics: &mut Topics<impl Store>,
-    host: &mut Host<ClusterImage>,
+    host: &mut Host<impl Clock>,
 ) -> io::Result<Option<ResponseKind>> {
     let mut apply = |name: &str, change, validate_only: bool| -> io::Result<i16> {
         if validate_only {

@@ -1,14 +1,10 @@
 //! The topics of a broker that has no metadata log: a `ClusterImage`, and a [`Store`] of its own.
 //!
-//! A broker that has its own metadata replaces this file. It implements [`Image`] for its type, and
-//! passes `Host::image_changed` each new image with the result of `ImageChanges::new`. The layout of
-//! the rows belongs to this example, and is no promised format.
+//! A broker that has its own metadata replaces this file, and builds a `ClusterImage` from that. The
+//! layout of the rows belongs to this example, and is no promised format.
 
-use crate::host::Image;
-use crate::store::{Changes, Store, WriteError};
-use kafka_coordination::metadata::{
-    ClusterImage, ImageChanges, ImageDelta, MetadataImage, TopicView,
-};
+use super::store::{Changes, Store, WriteError};
+use kafka_coordination::metadata::{ClusterImage, ImageChanges, ImageDelta, MetadataImage};
 use kafka_coordination::{ErrorCode, TopicId, TopicName};
 use std::io;
 
@@ -18,12 +14,6 @@ const MAX_TOPICS: usize = 1000;
 const MAX_PARTITIONS: i32 = 1000;
 /// The key of the image's offset. Each other key is a topic's name, with its id and partition count.
 const OFFSET_KEY: &[u8] = b"";
-
-impl Image for ClusterImage {
-    fn topics(&self) -> impl Iterator<Item = TopicView<'_>> {
-        self.topics()
-    }
-}
 
 #[derive(Clone, Copy)]
 pub(crate) enum Change {
@@ -98,7 +88,7 @@ impl<S: Store> Topics<S> {
 
     fn prepare(&self, name: &str, change: Change) -> Result<(ImageDelta, Changes), ErrorCode> {
         TopicName::validate(name).map_err(|error| error.code())?;
-        // The offset is stored with each change, so that it also rises across restarts.
+        // The stored offset shows that topics have changed, also after the last one is deleted.
         let offset = self.image.offset().saturating_add(1);
         let mut delta = ImageDelta::new(offset);
         let mut changes = Changes::from([(OFFSET_KEY.into(), Some(offset.to_be_bytes().into()))]);

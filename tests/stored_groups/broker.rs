@@ -2,22 +2,24 @@
 
 use crate::disk::{Coverage, SimulatedDisk, count};
 use crate::file::FileStore;
-use crate::host::{Host, Inputs};
-use crate::requests::{APIS, Request};
-use crate::store::{self, Changes, Completion, Job, Rows, Store, WriteError};
+use crate::fixture::{CLIENT, decode, encode};
+use crate::groups::{Completion, Host, Job};
+use crate::released;
+use crate::released::store::records;
+use crate::store::{Changes, Rows, Store, WriteError};
 use crate::topics::{Change, Topics};
 use kafka_coordination::group::GroupConfig;
 use kafka_coordination::metadata::ClusterImage;
-use kafka_coordination::wire::kafka_protocol::messages::{
-    ApiKey, RequestHeader, RequestKind, ResponseKind,
-};
+use kafka_coordination::wire::bytes::Bytes;
+use kafka_coordination::wire::kafka_protocol::messages::{ApiKey, RequestKind, ResponseKind};
+use kafka_coordination::wire::{Preamble, decode_request};
 use kafka_coordination::{Clock, ErrorCode, Monotonic, SeededRandom, Timestamp};
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
-use std::sync::mpsc::{self, Receiver};
+use std::sync::mpsc::{self, Receiver, TryRecvError};
 
 pub(crate) const SESSION_TIMEOUT_MS: i32 = 15_000;
 
@@ -48,6 +50,8 @@ pub(crate) struct Machine {
     pub(crate) groups: SimulatedDisk,
     pub(crate) topics: SimulatedDisk,
     pub(crate) coverage: Coverage,
+    /// Whether the next process is the released example.
+    pub(crate) is_released: bool,
     possible_rows: Rc<RefCell<Vec<Rows>>>,
     mistake: Option<Mistake>,
 }
@@ -59,7 +63,8 @@ impl Machine {
         let topics = SimulatedDisk::new(seed + 2, coverage);
         let time = Arc::new(AtomicI64::new(1_700_000_000_000));
         let possible_rows = Rc::new(RefCell::new(vec![Rows::new()]));
-        Self { time, groups, topics, possible_rows, coverage: Rc::clone(coverage), mistake }
+        let coverage = Rc::clone(coverage);
+        Self { time, groups, topics, coverage, is_released: false, possible_rows, mistake }
     }
 
     pub(crate) fn now(&self) -> i64 {
@@ -71,10 +76,17 @@ impl Machine {
         let config = GroupConfig::default()
             .with_initial_rebalance_delay_ms(500)
             .with_consumer_session_timeout_ms(SESSION_TIMEOUT_MS, (10_000, 60_000));
-        let clock = Box::new(ProcessClock(Arc::clone(&self.time), self.now()));
-        let inputs =
-            Inputs { clock, random: Box::new(SeededRandom::new(seed)), image: topics.image() };
-        let (writer, jobs) = mpsc::channel();
+        let clock = ProcessClock(Arc::clone(&self.time), self.now());
+        let (image, random) = (topics.image(), SeededRandom::new(seed));
+        let program = if self.is_released {
+            let (clock, random, (writer, jobs)) =
+                (Box::new(clock), Box::new(random), mpsc::channel());
+            let inputs = released::host::Inputs { clock, random, image };
+            Program::Released(released::host::Host::new(config, inputs, writer).into(), jobs, None)
+        } else {
+            let (writer, jobs) = mpsc::channel();
+            Program::Current(Host::new(config, image, random, clock, writer)?.into(), jobs, None)
+        };
         let store = ObservedStore {
             file: FileStore::new(self.groups.clone(), 500, true),
             disk: self.groups.clone(),
@@ -83,13 +95,9 @@ impl Machine {
             mistake: self.mistake,
             has_downgraded: false,
         };
-        Ok(Broker {
-            host: Host::new(config, inputs, writer),
-            topics,
-            store,
-            jobs,
-            completion: None,
-        })
+        let mut broker = Broker { program, image: topics.image(), topics, store };
+        broker.poll();
+        Ok(broker)
     }
 }
 
@@ -105,7 +113,7 @@ pub(crate) struct ObservedStore {
 }
 
 fn has_tombstone(rows: &Rows) -> bool {
-    store::records(rows).unwrap().iter().any(|(_, value)| value.is_none())
+    records(rows).unwrap().iter().any(|(_, value)| value.is_none())
 }
 
 impl ObservedStore {
@@ -142,7 +150,7 @@ impl Store for ObservedStore {
         if self.mistake != Some(Mistake::DropsTombstoneOfDowngrade) {
             return Ok(rows);
         }
-        let records = store::records(&rows)?.into_iter();
+        let records = records(&rows)?.into_iter();
         let rows = records.filter_map(|(key, it)| Some((key.into(), [&[0; 8], it?].concat())));
         Ok(rows.collect())
     }
@@ -163,36 +171,94 @@ impl Store for ObservedStore {
     }
 }
 
+impl released::store::Store for ObservedStore {
+    fn load(&mut self) -> io::Result<Rows> {
+        Store::load(self)
+    }
+
+    fn write(&mut self, changes: &Changes) -> Result<(), released::store::WriteError> {
+        Store::write(self, changes).map_err(|error| match error {
+            WriteError::NotStored(error) => released::store::WriteError::NotStored(error),
+            WriteError::Unknown(error) => released::store::WriteError::Unknown(error),
+        })
+    }
+}
+
+/// A host, its jobs, and a result that the writer has sent and the host has not received.
+enum Program {
+    Current(Box<Host<ProcessClock>>, Receiver<Job>, Option<Completion>),
+    Released(
+        Box<released::host::Host<ClusterImage>>,
+        Receiver<released::store::Job>,
+        Option<released::store::Completion>,
+    ),
+}
+
+/// A response that a client waits for.
+#[derive(Debug)]
+pub(crate) enum Response {
+    Frame(Preamble, Receiver<Bytes>),
+    Message(Receiver<ResponseKind>),
+}
+
+impl Response {
+    pub(crate) fn try_recv(&self) -> Result<ResponseKind, TryRecvError> {
+        match self {
+            Self::Frame(request, frames) => frames.try_recv().map(|it| decode(*request, it)),
+            Self::Message(messages) => messages.try_recv(),
+        }
+    }
+}
+
 pub(crate) struct Broker {
-    pub(crate) host: Host<ClusterImage>,
+    program: Program,
+    pub(crate) image: ClusterImage,
     topics: Topics<FileStore<SimulatedDisk>>,
     pub(crate) store: ObservedStore,
-    jobs: Receiver<Job>,
-    /// A result that the writer has sent, and the host has not received.
-    completion: Option<Completion>,
 }
 
 impl Broker {
-    /// Sends a request of the newest version that has topic names.
-    pub(crate) fn send(
-        &mut self,
-        key: ApiKey,
-        body: impl Into<RequestKind>,
-    ) -> Receiver<ResponseKind> {
-        let (_, versions) = APIS.into_iter().find(|it| it.0 == key).unwrap();
-        let header = RequestHeader::default().with_request_api_version(9.min(*versions.end()));
-        let (reply, response) = mpsc::channel();
-        let request = Request { header, body: body.into(), client: [127, 0, 0, 1].into() };
-        self.host.request(request, reply);
+    pub(crate) fn poll(&mut self) {
+        match &mut self.program {
+            Program::Current(host, ..) => _ = host.poll().unwrap(),
+            Program::Released(host, ..) => _ = host.handle_timeouts(),
+        }
+    }
+
+    pub(crate) fn send(&mut self, key: ApiKey, body: impl Into<RequestKind>) -> Response {
+        let frame = encode(key, body);
+        let response = match &mut self.program {
+            Program::Current(host, ..) => {
+                assert!(host.apis().iter().any(|it| it.0 == key as i16));
+                let (preamble, (reply, frames)) =
+                    (Preamble::read(&frame).unwrap(), mpsc::channel());
+                host.request(frame, CLIENT, reply);
+                Response::Frame(preamble, frames)
+            }
+            Program::Released(host, ..) => {
+                let ((header, body), (reply, messages)) =
+                    (decode_request(frame).unwrap(), mpsc::channel());
+                host.request(released::requests::Request { header, body, client: CLIENT }, reply);
+                Response::Message(messages)
+            }
+        };
+        self.poll();
         response
     }
 
     /// Executes a job, or passes the host its result. An error ends the process.
     pub(crate) fn step_writer(&mut self) -> io::Result<()> {
-        if let Some(completion) = self.completion.take() {
-            return self.host.completed(completion);
+        match &mut self.program {
+            Program::Current(host, jobs, completion) => match completion.take() {
+                Some(completion) => host.completed(completion)?,
+                None => *completion = jobs.try_recv().ok().map(|it| it.execute(&mut self.store)),
+            },
+            Program::Released(host, jobs, completion) => match completion.take() {
+                Some(completion) => host.completed(completion)?,
+                None => *completion = jobs.try_recv().ok().map(|it| it.execute(&mut self.store)),
+            },
         }
-        self.completion = self.jobs.try_recv().ok().map(|job| job.execute(&mut self.store));
+        self.poll();
         Ok(())
     }
 
@@ -202,6 +268,12 @@ impl Broker {
         change: Change,
     ) -> io::Result<Result<(), ErrorCode>> {
         let result = self.topics.change(name, change)?;
-        Ok(result.map(|changes| self.host.image_changed(self.topics.image(), &changes)))
+        self.image = self.topics.image();
+        let result = result.map(|changes| match &mut self.program {
+            Program::Current(host, ..) => host.image_changed(self.topics.image(), &changes),
+            Program::Released(host, ..) => host.image_changed(self.topics.image(), &changes),
+        });
+        self.poll();
+        Ok(result)
     }
 }

@@ -1,6 +1,6 @@
 //! A consumer of either protocol, which reacts to each error as Java's does.
 
-use crate::broker::{Broker, SESSION_TIMEOUT_MS};
+use crate::broker::{Broker, Response, SESSION_TIMEOUT_MS};
 use crate::choices::Choices;
 use kafka_coordination::group::protocol::{Assignment, Subscription, TopicPartitions};
 use kafka_coordination::group_record::{List, Text};
@@ -17,7 +17,7 @@ use kafka_coordination::wire::kafka_protocol::messages::{
 use kafka_coordination::wire::kafka_protocol::protocol::StrBytes;
 use kafka_coordination::{ErrorCode, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::mpsc::{Receiver, TryRecvError};
+use std::sync::mpsc::TryRecvError;
 
 /// The topics that all consumers subscribe to, by name or with [`REGEX`].
 pub(crate) const TOPICS: [&str; 3] = ["ev-0", "ev-1", "ev-2"];
@@ -74,7 +74,7 @@ pub(crate) struct Consumer {
     /// The assignment of the consumer protocol, as its heartbeats report it.
     reported: Vec<heartbeat::TopicPartitions>,
     commit: Option<((TopicId, i32), i64)>,
-    response: Option<Receiver<ResponseKind>>,
+    response: Option<Response>,
     next_request_at: i64,
 }
 
@@ -122,7 +122,7 @@ impl Consumer {
     ) {
         if let Some(receiver) = &self.response {
             match receiver.try_recv() {
-                Ok(response) => self.receive(response, broker.host.image(), acknowledged),
+                Ok(response) => self.receive(response, &broker.image, acknowledged),
                 Err(TryRecvError::Empty) => return,
                 Err(TryRecvError::Disconnected) => self.retry(),
             }
@@ -142,9 +142,9 @@ impl Consumer {
         broker: &mut Broker,
         now: i64,
         choices: &mut Choices,
-    ) -> Option<Receiver<ResponseKind>> {
+    ) -> Option<Response> {
         let &(name, partition) = self.owned.iter().nth(choices.below(self.owned.len().max(1)))?;
-        self.commit = Some(((broker.host.image().topic_by_name(name)?.id(), partition), now));
+        self.commit = Some(((broker.image.topic_by_name(name)?.id(), partition), now));
         let partition = OffsetCommitRequestPartition::default().with_partition_index(partition);
         let topic = OffsetCommitRequestTopic::default()
             .with_name(StrBytes::from(name).into())
@@ -156,9 +156,9 @@ impl Consumer {
         Some(broker.send(ApiKey::OffsetCommit, request.with_topics(vec![topic])))
     }
 
-    fn send(&mut self, broker: &mut Broker) -> Option<Receiver<ResponseKind>> {
+    fn send(&mut self, broker: &mut Broker) -> Option<Response> {
         if self.is_stable()
-            && self.assigned.as_ref().is_some_and(|it| *it != all_partitions(broker.host.image()))
+            && self.assigned.as_ref().is_some_and(|it| *it != all_partitions(&broker.image))
         {
             self.rejoin();
         }
@@ -294,7 +294,7 @@ impl Consumer {
     }
 }
 
-fn join_group() -> JoinGroupRequest {
+pub(crate) fn join_group() -> JoinGroupRequest {
     let topics = TOPICS.map(Text::from);
     let subscription = Subscription {
         version: 3,

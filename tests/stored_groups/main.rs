@@ -1,4 +1,4 @@
-//! The host of `examples/stored_groups`, with its file on a disk that fails.
+//! `StoredGroups`: alone, and in `examples/stored_groups` with its file on a disk that fails.
 //!
 //! `STORAGE_SEEDS` is the number of simulated runs, and `STORAGE_SEED` replays one.
 
@@ -21,18 +21,22 @@ mod seed;
 
 #[path = "../../examples/stored_groups/file.rs"]
 mod file;
-#[path = "../../examples/stored_groups/host.rs"]
-mod host;
-#[path = "../../examples/stored_groups/requests.rs"]
-mod requests;
+#[path = "../../examples/stored_groups/groups.rs"]
+mod groups;
 #[path = "../../examples/stored_groups/store.rs"]
 mod store;
 #[path = "../../examples/stored_groups/topics.rs"]
 mod topics;
 
+/// The example of commit `351dfc05`, which users have copied. Only its paths are adapted.
+#[path = "../released/stored_groups/mod.rs"]
+#[allow(unused, clippy::all, clippy::pedantic, reason = "it stays as it was released")]
+mod released;
+
 mod broker;
 mod consumer;
 mod disk;
+mod fixture;
 mod parts;
 mod simulation;
 mod slow_store;

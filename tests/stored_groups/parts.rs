@@ -2,8 +2,8 @@
 
 use crate::disk::{Coverage, SimulatedDisk};
 use crate::file::{FileStore, SystemDisk};
-use crate::requests::compile;
-use crate::store::{self, Changes, Rows, Store};
+use crate::groups::compile;
+use crate::store::{Changes, Rows, Store};
 use crate::topics::{Change, Topics};
 use kafka_coordination::{ErrorCode, TopicId};
 use std::fs;
@@ -39,7 +39,6 @@ fn a_file_with_any_byte_changed_or_missing_is_refused_and_left_as_it_is() {
 #[test]
 fn rows_of_another_layout_are_refused() {
     for row in [&[][..], &[0xff; 8], &[0xff; 19], &[0x7f; 20]] {
-        assert!(store::records(&Rows::from([(b"key".into(), row.into())])).is_err());
         let (_, mut store) = new_store();
         put(&mut store, b"orders", row);
         assert!(Topics::load(store).is_err());
@@ -98,7 +97,7 @@ fn an_invalid_change_of_topics_is_refused() {
 #[test]
 fn a_regular_expression_matches_whole_names_or_is_refused() {
     let regex = compile(r"a|ev-\d+").unwrap();
-    let matches = ["a", "ev-12", "ab", "prev-1", "ev-1x"].map(|it| regex.is_match(it.as_bytes()));
+    let matches = ["a", "ev-12", "ab", "prev-1", "ev-1x"].map(regex);
     assert_eq!(matches, [true, true, false, false, false]);
     for invalid in ["a)|(b", "(", "((a{100}){100}){100}"] {
         assert!(compile(invalid).is_none(), "{invalid}");

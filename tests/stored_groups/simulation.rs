@@ -1,7 +1,8 @@
 //! Consumers of both protocols come and go, and topics change, while the disk and the process fail.
 //!
 //! No partition ever has two owners, and no load lacks an acknowledged commit or topic. When the
-//! faults of a round end, each partition gets an owner, and each owner can commit.
+//! faults of a round end, each partition gets an owner, and each owner can commit. Some
+//! runs begin with the released example, and upgrade to the current one.
 
 use crate::broker::{Broker, Machine, Mistake};
 use crate::choices::Choices;
@@ -88,7 +89,7 @@ impl Run {
     fn start(&mut self) {
         match self.machine.start(self.choices.below(1 << 30) as u64) {
             Ok(broker) => {
-                let topics = (topic_list(broker.host.image()), broker.host.image().offset());
+                let topics = (topic_list(&broker.image), broker.image.offset());
                 assert_eq!(self.stored_topics.get_or_insert_with(|| topics.clone()), &topics);
                 self.broker = Some(broker);
             }
@@ -102,7 +103,7 @@ impl Run {
             self.start();
             return Ok(());
         };
-        broker.host.handle_timeouts();
+        broker.poll();
         for consumer in &mut self.consumers {
             consumer.step(broker, now, &mut self.choices, &mut self.acknowledged);
         }
@@ -127,13 +128,21 @@ impl Run {
             return Ok(());
         };
         let result = broker.step_writer();
-        let odds = if broker.store.has_downgraded { 2 } else { 60 };
+        let has_downgraded = broker.store.has_downgraded;
+        let odds = if has_downgraded { 2 } else { 60 };
         if let Err(error) = result {
-            self.exit(&error);
+            if error.kind() != FAULT {
+                return Err(format!("the load fails: {error}"));
+            }
+            self.crash();
         } else if self.machine.groups.0.borrow().is_dead
             || self.has_faults && self.choices.one_in(odds)
         {
             self.crash();
+            if self.machine.is_released && (has_downgraded || self.choices.one_in(10)) {
+                self.machine.is_released = false;
+                self.count("an upgrade");
+            }
         } else if self.has_faults {
             return self.check_commits();
         }
@@ -158,7 +167,7 @@ impl Run {
             return Ok(());
         }
         for (&(id, partition), &offset) in &self.acknowledged {
-            let Some(topic) = broker.host.image().topic_by_id(id) else { continue };
+            let Some(topic) = broker.image.topic_by_id(id) else { continue };
             let topics = group.topics.iter().filter(|it| it.name.as_str() == topic.name());
             let mut partitions = topics.flat_map(|it| &it.partitions);
             let found = partitions.find(|it| it.partition_index == partition);
@@ -190,16 +199,16 @@ impl Run {
         let name = self.choices.pick(&TOPICS);
         let name = self.choices.mostly(name, 5, &[OTHER_TOPIC]);
         let id = TopicId::from_u128(self.machine.now().try_into().unwrap());
-        let (change, what) = match broker.host.image().topic_by_name(name) {
+        let (change, what) = match broker.image.topic_by_name(name) {
             None => (Change::Create { id, partitions: 2 }, "a new topic"),
             Some(topic) if topic.partition_count() < 4 && !self.choices.one_in(3) => {
                 (Change::Grow { partitions: topic.partition_count() + 1 }, "a new partition")
             }
             Some(_) => (Change::Delete, "a deleted topic"),
         };
-        let former_offset = broker.host.image().offset();
+        let former_offset = broker.image.offset();
         let result = broker.change(name, change);
-        let image = broker.host.image();
+        let image = &broker.image;
         assert_eq!(image.offset() > former_offset, matches!(result, Ok(Ok(()))));
         self.stored_topics = result.is_ok().then(|| (topic_list(image), image.offset()));
         match result {
@@ -240,7 +249,7 @@ impl Run {
         let Some(broker) = &self.broker else { return false };
         let works =
             |it: &Consumer| it.is_stable() && (it.owned.is_empty() || it.committed_at > since);
-        let is_assigned = || self.owned() == all_partitions(broker.host.image());
+        let is_assigned = || self.owned() == all_partitions(&broker.image);
         self.consumers.iter().all(works) && (self.consumers.is_empty() || is_assigned())
     }
 }
@@ -256,6 +265,7 @@ fn run(seed: u64, mistake: Option<Mistake>, coverage: &Coverage) -> Check {
         has_faults: false,
         stalled_until: 0,
     };
+    run.machine.is_released = mistake.is_none() && run.choices.one_in(2);
     run.start();
     run.change_topic();
     run.tick()?;
@@ -286,6 +296,7 @@ fn no_commit_is_lost_and_each_partition_has_one_owner() {
             "a compaction",
             "a power failure",
             "a kill",
+            "an upgrade",
             "a load after a downgrade",
             "a consumer that dies",
             "a new topic",

@@ -1,6 +1,6 @@
 //! Many clients on a store that is slow, or that hangs.
 
-use crate::broker::{Broker, Machine};
+use crate::broker::{Broker, Machine, Response};
 use crate::disk::Coverage;
 use crate::events::events;
 use crate::topics::Change;
@@ -12,7 +12,6 @@ use kafka_coordination::wire::kafka_protocol::messages::{
 };
 use kafka_coordination::{ErrorCode, TopicId};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::Receiver;
 
 /// A broker with a topic. Its groups are not loaded yet.
 fn start() -> (Machine, Broker) {
@@ -29,7 +28,12 @@ fn complete_job(broker: &mut Broker) {
     broker.step_writer().unwrap();
 }
 
-fn commit(broker: &mut Broker, group: usize) -> Receiver<ResponseKind> {
+/// The load of the new table, the write of its import, and the load after that.
+fn load(broker: &mut Broker) {
+    (0..3).for_each(|_| complete_job(broker));
+}
+
+fn commit(broker: &mut Broker, group: usize) -> Response {
     let topic = OffsetCommitRequestTopic::default()
         .with_name(TopicName("orders".into()))
         .with_partitions(vec![OffsetCommitRequestPartition::default()]);
@@ -41,11 +45,11 @@ fn commit(broker: &mut Broker, group: usize) -> Receiver<ResponseKind> {
 #[test]
 fn commits_that_wait_share_a_write() {
     let (_, mut broker) = start();
-    complete_job(&mut broker);
+    load(&mut broker);
     let responses: Vec<_> = (0..250).map(|group| commit(&mut broker, group)).collect();
     let acknowledged_counts = [(); 2].map(|()| {
         complete_job(&mut broker);
-        let acknowledged = responses.iter().flat_map(Receiver::try_iter).filter(|response| {
+        let acknowledged = responses.iter().flat_map(Response::try_recv).filter(|response| {
             let ResponseKind::OffsetCommit(response) = response else { panic!("{response:?}") };
             response.topics[0].partitions[0].error_code == ErrorCode::None.code()
         });
@@ -56,17 +60,17 @@ fn commits_that_wait_share_a_write() {
 
 #[test]
 fn a_load_or_a_write_that_hangs_is_logged_in_each_minute() {
-    for (is_loaded, call) in [(false, "loaded_at"), (true, "appended")] {
+    for (is_loaded, call) in [(false, "StoredGroups::loaded"), (true, "StoredGroups::written")] {
         let (machine, mut broker) = start();
         if is_loaded {
-            complete_job(&mut broker);
+            load(&mut broker);
         }
         for minute in 0..3 {
             let logged = events(|| {
                 for _ in 0..60 {
                     machine.time.fetch_add(1000, Relaxed);
                     commit(&mut broker, 0);
-                    broker.host.handle_timeouts();
+                    broker.poll();
                 }
             });
             let is_warning = |line: &String| line.starts_with("WARN") && line.contains(call);

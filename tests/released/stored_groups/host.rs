@@ -2,8 +2,8 @@
 //!
 //! It does no I/O. One thread or task owns it, and another executes its [`Job`]s.
 
-use crate::requests::{self, Pending, Request, Step};
-use crate::store::{self, Completion, Job, WriteError};
+use super::requests::{self, Pending, Request, Step};
+use super::store::{self, Completion, Job, WriteError};
 use kafka_coordination::group::{
     GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupWrite, ResolvedExpressions,
 };
