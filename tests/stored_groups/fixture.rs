@@ -10,13 +10,14 @@ use kafka_coordination::wire::dispatch::{APIS, Operation, Resource};
 use kafka_coordination::wire::kafka_protocol::messages::{
     ApiKey, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, GroupId,
     OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, RequestHeader, RequestKind,
-    ResponseKind, TopicName,
+    ResponseHeader, ResponseKind, TopicName,
     offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
     offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics},
 };
+use kafka_coordination::wire::kafka_protocol::protocol::Decodable;
 use kafka_coordination::wire::stored_groups::{RowWrite, StoredGroups, StoredGroupsOutput};
-use kafka_coordination::wire::{Preamble, decode_response, encode_request};
+use kafka_coordination::wire::{Preamble, encode_request};
 use kafka_coordination::{
     ErrorCode, ManualClock, RequestId, SeededRandom, Timestamp, TopicId, WriteOutcome,
 };
@@ -33,14 +34,19 @@ pub(crate) fn encode(key: ApiKey, body: impl Into<RequestKind>) -> Bytes {
 }
 
 pub(crate) fn encode_at(key: ApiKey, version: i16, body: impl Into<RequestKind>) -> Bytes {
-    let header = RequestHeader::default().with_request_api_key(key as i16);
+    let header = RequestHeader::default().with_request_api_key(key as i16).with_correlation_id(7);
     let mut frame = BytesMut::new();
     encode_request(&header.with_request_api_version(version), &body.into(), &mut frame).unwrap();
     frame.freeze()
 }
 
-pub(crate) fn decode(request: Preamble, frame: Bytes) -> ResponseKind {
-    decode_response(frame, request.api_key, request.api_version).unwrap().1
+pub(crate) fn decode(request: Preamble, mut frame: Bytes) -> ResponseKind {
+    let key = ApiKey::try_from(request.api_key).unwrap();
+    // `kafka-protocol` lacks some of the newest versions, which the tests send only without topics.
+    let version = request.api_version.min(key.valid_versions().max);
+    let header = ResponseHeader::decode(&mut frame, key.response_header_version(version)).unwrap();
+    assert_eq!(header.correlation_id, request.correlation_id);
+    ResponseKind::decode(key, &mut frame, version).unwrap()
 }
 
 /// Topics with their ids and partition counts. All replicas are on broker 1, and the offset is 0.

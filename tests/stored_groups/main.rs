@@ -34,9 +34,13 @@ mod topics;
 mod released;
 
 mod broker;
+mod calls;
 mod consumer;
 mod disk;
 mod fixture;
+mod import;
+mod model;
 mod parts;
+mod rows;
 mod simulation;
 mod slow_store;

@@ -58,7 +58,8 @@ pub struct RowWrite {
 impl RowWrite {
     /// The new row of each key, or `None` to delete the key, which need not exist.
     ///
-    /// Their size is at most about [that of a batch](crate::group::GroupConfig::with_batch_max_bytes).
+    /// Requests, and the offsets of an import, share a write up to [the size of a
+    /// batch](crate::group::GroupConfig::with_batch_max_bytes). The changes of one request can exceed it.
     pub const fn changes(&self) -> &BTreeMap<Vec<u8>, Option<Vec<u8>>> {
         &self.changes
     }
