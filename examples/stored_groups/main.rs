@@ -117,7 +117,9 @@ fn run(directory: &Path, port: u16) -> Result<(), Box<dyn Error>> {
                 let changed = topic_requests::respond(&request.body, &mut topics, &mut host);
                 let response = changed.map_err(in_file("topics"))?;
                 let discover = || server::discover(&request, &topics.image(), address.port());
-                _ = response.or_else(discover).map(|response| reply.send(response));
+                if let Some(response) = response.or_else(discover) {
+                    _ = reply.send(response);
+                }
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(error @ RecvTimeoutError::Disconnected) => return Err(error.into()),

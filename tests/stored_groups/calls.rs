@@ -44,7 +44,7 @@ fn is_disconnected(
 }
 
 /// The ids of the topics that a member gets when it joins again, with their partition counts.
-fn assignment(host: &mut Fixture, request: ConsumerGroupHeartbeatRequest) -> Vec<(u128, usize)> {
+fn assignment(host: &mut Fixture, request: &ConsumerGroupHeartbeatRequest) -> Vec<(u128, usize)> {
     // A regular expression is resolved after the first heartbeat, at most every ten seconds.
     let responses = [(); 2].map(|()| {
         host.clock.advance(11_000);
@@ -148,7 +148,7 @@ fn a_regular_expression_finds_only_the_topics_that_its_client_may_describe() {
     host.run();
     let frame = encode(ApiKey::ConsumerGroupHeartbeat, join_with_regex("o.*"));
     host.send_as(frame, |_, it| it != Resource::Topic("offers"));
-    assert_eq!(assignment(&mut host, join_with_regex("o.*")), [(1, 1)]);
+    assert_eq!(assignment(&mut host, &join_with_regex("o.*")), [(1, 1)]);
 
     let invalid = ErrorCode::InvalidRegularExpression.code();
     assert_eq!(host.heartbeat(join_with_regex("(")).error_code, invalid);
@@ -159,13 +159,13 @@ fn a_regular_expression_finds_only_the_topics_that_its_client_may_describe() {
 #[test]
 fn a_regular_expression_finds_new_topics_although_each_image_has_the_offset_zero() {
     let mut host = Fixture::serving();
-    assert_eq!(assignment(&mut host, join_with_regex("o.*")), [(1, 2)]);
+    assert_eq!(assignment(&mut host, &join_with_regex("o.*")), [(1, 2)]);
     let mut topics = vec![("orders", 1, 2), ("offers", 2, 1)];
     host.groups.set_image(image(&topics), &[], &host.clock);
-    assert_eq!(assignment(&mut host, join_with_regex("o.*")), [(1, 2), (2, 1)]);
+    assert_eq!(assignment(&mut host, &join_with_regex("o.*")), [(1, 2), (2, 1)]);
     topics.push(("outages", 3, 1));
     host.restart(image(&topics));
-    assert_eq!(assignment(&mut host, join_with_regex("o.*")), [(1, 2), (2, 1), (3, 1)]);
+    assert_eq!(assignment(&mut host, &join_with_regex("o.*")), [(1, 2), (2, 1), (3, 1)]);
 }
 
 #[test]
@@ -204,12 +204,12 @@ fn only_a_topic_that_is_named_and_gone_loses_its_offsets() {
     ] {
         let mut host = Fixture::serving();
         host.commit(BILLING, 5);
-        assert_eq!(assignment(&mut host, join("modern")), [(1, 2)]);
+        assert_eq!(assignment(&mut host, &join("modern")), [(1, 2)]);
         let ((), logged) =
             host_mistakes(|| host.groups.set_image(image(topics), named, &host.clock));
         assert_eq!(logged.len(), mistakes, "{topics:?} {named:?}");
         let expected: Vec<_> = topics.iter().map(|it| (it.1, 2)).collect();
-        assert_eq!(assignment(&mut host, join("modern")), expected);
+        assert_eq!(assignment(&mut host, &join("modern")), expected);
         host.restart(orders());
         assert_eq!(host.offset(BILLING), offset, "{topics:?} {named:?}");
     }

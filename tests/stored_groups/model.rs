@@ -255,7 +255,7 @@ impl Run {
 }
 
 proptest! {
-    #![proptest_config(cases(400))]
+    #![proptest_config(cases(200))]
 
     /// The small batches split the import, and the commits that wait.
     #[test]

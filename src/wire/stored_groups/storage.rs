@@ -222,7 +222,7 @@ impl StoredGroups {
         match self.enter(Phase::Serving, None) {
             Phase::Writing(_, Purpose::Records(write)) => self.end_records(&write, outcome, clock),
             Phase::Writing(_, Purpose::Import(rest)) => {
-                self.end_part(changes, rest, outcome, clock)
+                self.end_part(changes, rest, outcome, clock);
             }
             _ => debug_assert!(false, "no write is under way"),
         }
