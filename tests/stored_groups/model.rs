@@ -241,16 +241,18 @@ impl Run {
         self.poll(false);
     }
 
-    /// Without failures each request gets its response, and each fetch succeeds.
-    fn settle(&mut self) {
+    /// Without failures each request gets its response, and each fetch succeeds. Returns the offsets.
+    fn settle(&mut self) -> [i64; KEYS.len()] {
         self.step(&Step::Wait(1000));
         while self.job.is_some() {
             self.execute(End::Stored);
         }
         assert!(self.connections.iter().all(Option::is_none), "a request has no response");
-        for ((group, partition), history) in KEYS.into_iter().zip(&mut self.histories) {
-            history.fetched(self.host.offset((group, "orders", partition)));
+        let offsets = KEYS.map(|(group, partition)| self.host.offset((group, "orders", partition)));
+        for (offset, history) in offsets.into_iter().zip(&mut self.histories) {
+            history.fetched(offset);
         }
+        offsets
     }
 }
 
@@ -273,8 +275,8 @@ proptest! {
         for step in &steps {
             run.step(step);
         }
-        run.settle();
+        let served = run.settle();
         run.restart(false, false);
-        run.settle();
+        prop_assert_eq!(run.settle(), served, "the table has other offsets than were served");
     }
 }
