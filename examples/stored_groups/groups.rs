@@ -96,11 +96,11 @@ impl<C: Clock> Host<C> {
     pub(crate) fn poll(&mut self) -> io::Result<Option<Duration>> {
         while let Some(output) = self.groups.poll(&self.clock) {
             match output {
-                StoredGroupsOutput::Respond { request, frame } => {
+                StoredGroupsOutput::Respond { request, frame, .. } => {
                     // The client may have disconnected. It then retries, or its session expires.
                     _ = self.replies.remove(&request).map(|reply| reply.send(frame));
                 }
-                StoredGroupsOutput::Disconnect { request } => _ = self.replies.remove(&request),
+                StoredGroupsOutput::Disconnect { request, .. } => _ = self.replies.remove(&request),
                 StoredGroupsOutput::Load => _ = self.writer.send(Job::Load),
                 StoredGroupsOutput::Write(write) => _ = self.writer.send(Job::Write(write)),
                 // This broker has no offsets from before. Yours may: see "Import your offsets".

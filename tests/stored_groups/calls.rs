@@ -6,6 +6,7 @@ use crate::fixture::{
     BILLING, Fixture, commit, delete, encode, encode_at, error, fetch, image, join, orders,
 };
 use crate::rows::damaged;
+use kafka_coordination::RequestId;
 use kafka_coordination::group::streams::StreamsConfig;
 use kafka_coordination::group::{GroupConfig, GroupSettings};
 use kafka_coordination::metadata::{ChangedTopic, ImageDelta};
@@ -349,4 +350,20 @@ fn an_output_is_due_at_once_and_a_poll_that_is_overdue_causes_a_warning() {
     assert_eq!(host.groups.next_deadline(), Some(host.clock.monotonic()));
     host.run();
     assert!(host.groups.next_deadline() > Some(host.clock.monotonic()));
+}
+
+#[test]
+fn the_id_of_an_open_request_causes_a_warning_and_is_free_after_its_output() {
+    let mut host = Fixture::serving();
+    let send = |host: &mut Fixture, id, frame| {
+        let (client, clock) = ([127, 0, 0, 1].into(), &host.clock);
+        let send = || host.groups.request(RequestId(id), frame, client, |_, _| true, clock);
+        warnings(send).1.iter().filter(|it| it.contains("an id of its own")).count()
+    };
+    for frame in [fetch(BILLING), fetch(BILLING).slice(..3)] {
+        let counts = [7, 8, 7].map(|id| send(&mut host, id, frame.clone()));
+        assert_eq!(counts, [0, 0, 1]);
+        while host.groups.poll(&host.clock).is_some() {}
+    }
+    assert_eq!(send(&mut host, 7, fetch(BILLING)), 0);
 }

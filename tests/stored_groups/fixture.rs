@@ -183,8 +183,8 @@ impl Fixture {
     pub(crate) fn poll(&mut self) -> Option<StoredGroupsOutput> {
         loop {
             let (request, frame) = match self.groups.poll(&self.clock)? {
-                StoredGroupsOutput::Respond { request, frame } => (request, Some(frame)),
-                StoredGroupsOutput::Disconnect { request } => (request, None),
+                StoredGroupsOutput::Respond { request, frame, .. } => (request, Some(frame)),
+                StoredGroupsOutput::Disconnect { request, .. } => (request, None),
                 other => return Some(other),
             };
             let preamble = self.waiting.remove(&request).unwrap();

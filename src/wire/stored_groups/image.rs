@@ -22,7 +22,7 @@ impl StoredGroups {
     /// Only the topics in `deleted` lose their offsets. If any other topic is missing, or has another id,
     /// its offsets stay and a warning says so. [`ImageChanges::deleted`] has such a list.
     ///
-    /// After a crash or an unknown outcome, the offsets of a topic that was just deleted can stay until
+    /// After a crash or a failed write, the offsets of a topic that was just deleted can stay until
     /// they expire. A new topic of that name does not get them, with [two
     /// exceptions](crate::group#topics-that-are-deleted).
     pub fn set_image(&mut self, image: ClusterImage, deleted: &[ChangedTopic], clock: &impl Clock) {

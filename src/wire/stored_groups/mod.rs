@@ -73,7 +73,7 @@
 //! | reports `NotStored` for a write that takes effect | The next load has changes that were rolled back. |
 //! | stores a part of a write, or does not delete a key | After a restart, a partition can have two consumers or none, and deleted offsets return. |
 //! | loads while an earlier write can still take effect | That write can replace an acknowledged commit. |
-//! | leaves rows out of a load, or starts on a table that was lost | Committed offsets are lost, or older ones are imported. |
+//! | leaves rows out of a load, loads a stale copy, or starts on a table that was lost | Committed offsets are lost, or older ones are imported. |
 //! | has two `StoredGroups` for one group or one table, or leaves out [`close`](StoredGroups::close) | A partition can have two consumers. |
 //! | leaves out [`set_image`](StoredGroups::set_image) | New partitions get no consumer, and their commits fail. |
 //! | has other topic ids in `Metadata` than in the image | Consumers of KIP-848 read nothing. |
@@ -105,7 +105,7 @@ mod storage;
 pub use output::{RowWrite, StoredGroupsError, StoredGroupsOutput};
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::fmt;
 
 use super::dispatch::{CallId, IdMatcher};
@@ -152,6 +152,8 @@ pub struct StoredGroups {
     /// The last key of `requests` or `calls`.
     last_id: u64,
     requests: BTreeMap<u64, Request>,
+    /// The host's ids of the requests whose output it has not polled.
+    open_ids: BTreeSet<RequestId>,
     /// The request of each call that waits for the coordinator.
     calls: BTreeMap<RequestId, (u64, CallId)>,
     outputs: VecDeque<StoredGroupsOutput>,
@@ -218,6 +220,7 @@ impl StoredGroups {
             end_offset: 0,
             last_id: 0,
             requests: BTreeMap::new(),
+            open_ids: BTreeSet::new(),
             calls: BTreeMap::new(),
             outputs: VecDeque::new(),
             unpolled_since: None,
@@ -253,7 +256,8 @@ impl StoredGroups {
     /// `None`, after each other call and at [`next_deadline`](Self::next_deadline).
     ///
     /// At most one `Load`, `Import` or `Write` is under way. Meanwhile the host may go on with requests
-    /// and polls, so that heartbeats do not wait for the storage.
+    /// and polls. Classic heartbeats then do not wait for the storage, but those of KIP-848 wait for each
+    /// earlier write.
     #[must_use = "the output is returned only once, and must be executed"]
     pub fn poll(&mut self, clock: &impl Clock) -> Option<StoredGroupsOutput> {
         let now = clock.monotonic();
@@ -265,6 +269,9 @@ impl StoredGroups {
             self.drain(clock);
         }
         let output = self.outputs.pop_front();
+        if let Some(request) = output.as_ref().and_then(StoredGroupsOutput::request) {
+            self.open_ids.remove(&request);
+        }
         self.unpolled_since = (!self.outputs.is_empty()).then_some(now);
         output
     }
@@ -286,10 +293,7 @@ impl StoredGroups {
         self.enter(Phase::Closed, None);
         self.shard.coordinator().close(&mut self.inputs.env(clock));
         self.drain(clock);
-        self.outputs.retain(|output| {
-            use StoredGroupsOutput::{Disconnect, Respond};
-            matches!(output, Respond { .. } | Disconnect { .. })
-        });
+        self.outputs.retain(|output| output.request().is_some());
     }
 
     /// The coordinator's gauges and counters. The counters start anew with each load. O(1).

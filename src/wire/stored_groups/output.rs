@@ -19,6 +19,7 @@ use crate::request_id::RequestId;
 #[non_exhaustive]
 pub enum StoredGroupsOutput {
     /// Send the response to a request, unless its client has disconnected.
+    #[non_exhaustive]
     Respond {
         /// The host's id of the request.
         request: RequestId,
@@ -26,6 +27,7 @@ pub enum StoredGroupsOutput {
         frame: Bytes,
     },
     /// Close the connection of a request that is malformed, or whose API or version is not served.
+    #[non_exhaustive]
     Disconnect {
         /// The host's id of the request.
         request: RequestId,
@@ -41,6 +43,16 @@ pub enum StoredGroupsOutput {
     Import,
     /// Store all changes or none, also in a crash. Then call [`written`](super::StoredGroups::written).
     Write(RowWrite),
+}
+
+impl StoredGroupsOutput {
+    /// The request that this output ends.
+    pub(super) const fn request(&self) -> Option<RequestId> {
+        match self {
+            Self::Respond { request, .. } | Self::Disconnect { request } => Some(*request),
+            Self::Load | Self::Import | Self::Write(_) => None,
+        }
+    }
 }
 
 /// One atomic write to the table. It can be sent to another thread or task.
@@ -60,6 +72,7 @@ impl RowWrite {
     ///
     /// Requests, and the offsets of an import, share a write up to [the size of a
     /// batch](crate::group::GroupConfig::with_batch_max_bytes). The changes of one request can exceed it.
+    /// Lower that config if the table limits the bytes or the rows of a transaction, or an import never ends.
     pub const fn changes(&self) -> &BTreeMap<Vec<u8>, Option<Vec<u8>>> {
         &self.changes
     }
@@ -87,7 +100,8 @@ pub enum StoredGroupsError {
         /// The row's key.
         key: Vec<u8>,
     },
-    /// A load lacks rows that this value has loaded or stored before.
+    /// A load lacks the marker row, or all rows, though this value has loaded or stored them. It cannot
+    /// tell whether any other row is missing or stale.
     #[error("the table has lost rows, or a write that was reported as stored is not")]
     LostRows,
     /// The call does not follow the output that asks for it, or is repeated.

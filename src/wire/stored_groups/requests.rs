@@ -77,6 +77,13 @@ impl StoredGroups {
         clock: &impl Clock,
     ) {
         self.warn_if_poll_is_overdue(clock.monotonic());
+        if !self.open_ids.insert(id) {
+            warn!(
+                host_must = "give each open request an id of its own",
+                request = id.0,
+                "two open requests have one id, so a client can get the response of another"
+            );
+        }
         match self.decode(id, frame, client, Box::new(authorizer)) {
             Ok(request) => {
                 self.last_id += 1;

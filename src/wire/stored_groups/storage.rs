@@ -271,7 +271,11 @@ impl StoredGroups {
             }
             WriteOutcome::Stored => (Phase::Importing(rest), 0),
             WriteOutcome::NotStored => {
-                warn!("a write of the import is not stored, and is tried again");
+                warn!(
+                    rows = part.len(),
+                    "a write of the import is not stored, and is tried again: if it is too large \
+                     for the table, lower GroupConfig::with_batch_max_bytes"
+                );
                 part.remove(rows::MARKER_KEY);
                 rest.extend(part);
                 (Phase::Importing(rest), IMPORT_BACKOFF_MS)
