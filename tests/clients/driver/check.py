@@ -43,13 +43,19 @@ SURVIVING_THE_LIMIT = "sh", "-c", 'trap "" XFSZ; exec "$@" 2>&1', "sh"
 
 WITH_COMMANDS = (
     *("producer-restart", "producer-write", "producer-emptied-log"),
-    *("group-restart", "group-write", "group-deleted"),
+    *("group-restart", "group-write", "group-deleted", "transaction-restart"),
 )
 # The whole broker has no configs for groups.
 STANDALONE = ("group-config",)
-# They have no groups, and cannot delete anything.
-SMALL_HOST = "group", "fetch-session-recreated", "fetch-deleted", "producer-recreated", "producer-emptied-log"
-STRICT = "producer-late-topic", "producer-restart-five", "producer-restart-old", "group-restart-downgrade"
+# They have no groups, transactions or leader epochs, and cannot delete anything.
+SMALL_HOST = (
+    *("group", "transaction", "fetch-leader-epoch", "fetch-session-recreated", "fetch-deleted", "fetch-log-start"),
+    *("producer-recreated", "producer-other-topic", "producer-emptied-log"),
+)
+STRICT = (
+    *("producer-damaged-batch", "producer-late-topic", "producer-restart-five", "producer-restart-old"),
+    "group-restart-downgrade",
+)
 
 
 @dataclass(frozen=True)
