@@ -130,8 +130,10 @@ class Suite:
         # A test may include an example, or the page that prints it.
         for folder in "docs", "examples":
             (copy.parent / folder).symlink_to(ROOT / folder)
-        # A test may also include a released program.
-        (copy / "released").symlink_to(ROOT / "tests/released")
+        # A test may also include a released program, or a file of another test program.
+        for other in (ROOT / "tests").iterdir():
+            if not (copy / other.name).exists():
+                (copy / other.name).symlink_to(other)
         root = next(it for it in (copy / program / "main.rs", copy / program / "lib.rs") if it.exists())
         return f'#[cfg(test)]\n#[path = "{root}"]\nmod {program}_tests;\n'
 
