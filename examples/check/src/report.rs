@@ -47,7 +47,8 @@ impl Report {
         if !error.is_failure() || matches!(error, Error::Mistake(_)) {
             return error;
         }
-        let came = error.to_string();
+        // Offsets, checksums and the like differ between the checks that meet one defect.
+        let came = error.to_string().replace(|it: char| it.is_ascii_digit(), "");
         if let Some((_, first)) = self.causes.iter().find(|it| it.0 == came) {
             return Error::Skipped(format!("it meets the same fault as {first}"));
         }
