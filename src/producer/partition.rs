@@ -11,6 +11,7 @@ use super::append::Append;
 use super::batch::{Origin, ProducerBatch};
 use super::config::{ProducerConfig, ProducerConfigError};
 use super::connection::{BatchRejection, ClientBatch, RefusedTurns, Turn, error_or_unknown};
+use super::entry::ProducerEntry;
 use super::load::{PartitionProducersError, ProducerReplay};
 use super::refusals::{BatchSequence, Refusal};
 use super::states::ProducerStates;
@@ -224,11 +225,7 @@ impl PartitionProducers {
         match self.prepare_write(end_offset, now) {
             Ok(()) => {}
             Err(PartitionProducersError::Busy) => {
-                // The host may pass the producer's next batch first, which must not overtake this one.
-                if let Some(sequence) = BatchSequence::of_header(batch.records().header()) {
-                    // Beyond the limit, a batch that leaves a gap closes its connection.
-                    _ = self.states.remember_refusal(sequence, TOO_EARLY, now);
-                }
+                self.keep_place(&batch, now);
                 return Ok(BatchDecision::Busy(batch));
             }
             Err(_) => return Err(self.refuse(batch, STORAGE_ERROR, now)),
@@ -462,6 +459,17 @@ impl PartitionProducers {
             self.expire(now);
         }
         Ok(())
+    }
+
+    /// The host may pass the producer's next batch before one that waits, which it must not overtake.
+    fn keep_place(&mut self, waiting: &ClientBatch, now: Timestamp) {
+        let Ok(batch) = waiting.records().producer_batch_at(0) else { return };
+        let entry = self.states.table.get(batch.producer_id).unwrap_or(&ProducerEntry::UNKNOWN);
+        // An earlier refusal holds back the later batches already, and a new one could displace it.
+        if !self.states.overtakes_refusal(&batch, entry) {
+            // Beyond the limit, a batch that leaves a gap closes its connection.
+            _ = self.states.refuse(&batch, TOO_EARLY, now);
+        }
     }
 
     /// Takes a batch apart, unless it would overtake an earlier one.

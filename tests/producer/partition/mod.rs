@@ -196,6 +196,21 @@ fn no_batch_overtakes_one_that_a_busy_partition_has_given_back() {
 }
 
 #[test]
+fn a_batch_that_waits_displaces_no_earlier_refusal() {
+    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    partition.fail(&connection, batch(7, 0), NotStored);
+    let write = partition.permit(&connection, batch(7, 0));
+    let second = connection.check(batch(7, 2)).unwrap();
+    let refusal = partition.producers.refuse(second, ErrorCode::KafkaStorageError, TODAY);
+    assert_eq!(Err(refusal), STORAGE_ERROR);
+    let Ok(BatchDecision::Busy(third)) = partition.begin(&connection, batch(7, 4)) else {
+        panic!()
+    };
+    partition.finish(write, Stored).unwrap();
+    assert_eq!(partition.producers.begin_write(third, 2, TODAY).err(), STORAGE_ERROR.err());
+}
+
+#[test]
 fn a_batch_beyond_the_last_offset_is_rejected() {
     let (mut producers, connection) = (PartitionProducers::new(1), ProducerConnection::new());
     let replay = producers.begin_load(i64::MAX - 1, TODAY).unwrap();
