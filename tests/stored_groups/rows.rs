@@ -158,3 +158,13 @@ fn a_cut_or_damaged_row_fails_the_load_or_leaves_groups_that_work() {
     }
     assert!(failed > 100 && served > 100, "{failed} {served}");
 }
+
+#[test]
+fn a_record_that_cannot_be_decoded_is_counted_and_the_others_are_served() {
+    let mut host = Fixture::new(GroupConfig::default(), orders());
+    host.table = sample();
+    // The key of an offset that ends after its type, with no second key and a value of one byte.
+    host.table.insert(vec![0, 1], vec![0; 9]);
+    assert_eq!(warnings(|| host.offset(BILLING)).0, 42);
+    assert_eq!(host.groups.stats().skipped_records, 1);
+}

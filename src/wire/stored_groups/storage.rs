@@ -96,12 +96,11 @@ impl StoredGroups {
                  created again, or the host does not keep the ids of topics across restarts"
             );
         }
-        self.end_offset = 0;
         for &(key, value) in records {
             // The coordinator logs and skips a record that it cannot decode.
             _ = self.shard.coordinator().replay(key, value);
-            self.end_offset += 1;
         }
+        self.end_offset = i64::try_from(records.len()).unwrap_or(i64::MAX);
         self.enter(Phase::Serving, None);
         let env = &mut self.inputs.env(clock);
         self.shard.coordinator().loaded_at(self.end_offset, self.end_offset, env);
