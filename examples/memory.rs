@@ -2,7 +2,7 @@
 //! message types of `kafka-protocol`.
 //!
 //! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest takes
-//! from the crate only its versions of `bytes` and `kafka-protocol`.
+//! from the crate only its error codes, its reader of batches, `bytes` and `kafka-protocol`.
 //!
 //! It never calls `expire`, so a partition that gets no more batches keeps its producers. It does not
 //! decompress, so it refuses to look for a time inside a compressed batch. A restart loses all records.

@@ -7,8 +7,8 @@
 //!
 //! Run one broker for each directory: two would fail each other's producers. It never calls `expire`,
 //! so a partition that gets no more batches keeps its producers. It does not decompress, so it refuses
-//! to look for a time inside a compressed batch. The directory that stands for the object store is not
-//! synced, so a power failure can lose acknowledged records, and producer ids can then repeat.
+//! to look for a time inside a compressed batch. Only Unix syncs the directory that stands for the
+//! object store. Elsewhere a power failure can lose acknowledged records, and producer ids can repeat.
 //!
 //! `cargo run --example objects -- DIRECTORY PORT [PORT THAT CLIENTS ARE SENT TO]`
 

@@ -299,8 +299,8 @@
 //!
 //! It never holds back a batch of another epoch. `MESSAGE_TOO_LARGE` is no refusal of a log, since
 //! librdkafka gives such a batch up. Java's client splits a batch that is too large, and renumbers
-//! the batches in flight for a new epoch. Only a `ProduceOrder` keeps later batches from overtaking
-//! those records.
+//! the batches in flight for a new epoch. Only a `ProduceOrder` or a [`PartitionProducers`] keeps
+//! later batches from overtaking those records.
 //!
 //! `CORRUPT_MESSAGE` is no refusal of a log either, since the producer id and the sequence of a
 //! damaged batch may be wrong too. But both clients retry that batch, and its records are lost if the

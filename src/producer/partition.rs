@@ -23,7 +23,7 @@ use crate::time::Timestamp;
 use crate::write_outcome::WriteOutcome;
 
 /// Kafka's `producer.id.expiration.check.interval.ms`.
-const EXPIRY_INTERVAL_MS: u64 = 600_000;
+const EXPIRY_INTERVAL_MS: i64 = 600_000;
 /// The error for a failed write, and for each batch until the next load. Clients retry after it.
 const STORAGE_ERROR: ErrorCode = ErrorCode::KafkaStorageError;
 /// The error for a batch that has come before its turn. All clients retry after it.
@@ -455,7 +455,9 @@ impl PartitionProducers {
         if self.phase != Phase::Loaded {
             return Err(PartitionProducersError::NotLoaded);
         }
-        if now.millis_since(self.expired_at).unsigned_abs() >= EXPIRY_INTERVAL_MS {
+        // A clock that has gone back must not suspend the expiration until it has caught up.
+        let elapsed_ms = now.millis_since(self.expired_at).max(self.expired_at.millis_since(now));
+        if elapsed_ms >= EXPIRY_INTERVAL_MS {
             self.expire(now);
         }
         Ok(())

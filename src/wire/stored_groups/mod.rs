@@ -63,7 +63,9 @@
 //! | a replicated `__consumer_offsets`, or throttle times in the responses | the same |
 //! | its own message types, no `std`, or its own table of offsets | the calls of a [`GroupCoordinator`](crate::group#what-the-host-does) |
 //!
-//! The rows hold Kafka's records, so such a host can replay them, or append them to its log.
+//! The rows hold Kafka's records, so such a host can replay them, or append them to its log. They have
+//! the wall-clock time as the offset of the image, so a regular expression then finds new topics only at
+//! its group's periodic refresh.
 //!
 //! # Mistakes that the crate does not see
 //!

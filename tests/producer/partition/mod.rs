@@ -430,6 +430,16 @@ fn a_write_expires_producers_every_ten_minutes() {
 }
 
 #[test]
+fn writes_expire_producers_also_after_the_clock_has_gone_back() {
+    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    partition.producers.set_expiration(Duration::from_secs(1)).unwrap();
+    assert_eq!(partition.producers.expire(TODAY.saturating_add(DAY_MS)), 0);
+    assert_eq!(partition.send(&connection, batch(7, 0)), Ok(0..2));
+    partition.now = TODAY.saturating_add(600_000);
+    assert_eq!(partition.send(&connection, batch(7, 0)), Ok(2..4));
+}
+
+#[test]
 fn the_host_expires_producers_except_during_a_write() {
     let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
     partition.send(&connection, batch(7, 0)).unwrap();
