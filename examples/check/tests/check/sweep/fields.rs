@@ -36,7 +36,7 @@ pub(super) fn of_struct(value: &impl Debug, fields: &[(&'static str, Vec<Change>
     let mut changes = Vec::new();
     for (name, nested) in fields {
         changes.push(Change { path: vec![name], unsets: true });
-        // Another address could be that of somebody else's server.
+        // Another address could be that of a server that the test has not started.
         if !["host", "port"].contains(name) {
             let under = |it: &Change| Change { path: [&[*name], &*it.path].concat(), ..*it };
             changes.extend(nested.iter().map(under));
