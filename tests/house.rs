@@ -329,6 +329,7 @@ fn the_guides_show_the_code_that_the_tests_run() {
         rust_files(&root.join("examples").join(example)).into_iter().map(|it| it.1).collect()
     };
     for (guide, files) in [
+        ("broker-layer", folder("broker_layer")),
         ("modules/group", folder("stored_groups")),
         ("modules/kraft", folder("kraft_server")),
         ("shared-storage", vec![include_str!("../examples/sql_rows.rs").into()]),

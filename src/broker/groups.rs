@@ -143,6 +143,65 @@ impl GroupShard {
     }
 
     /// Reports a change of the metadata, as [`GroupCoordinator::image_changed`] describes.
+    ///
+    /// A crash can follow the deletion of a topic before the shard has deleted its offsets. A
+    /// consumer of a new topic with that name would then skip records. So store the name and the id
+    /// of each deleted topic, and report them again to each new shard, before its first poll. That
+    /// keeps the offsets that were committed with another topic id.
+    ///
+    /// ```
+    /// use kafka_coordination::broker::{GroupShard, PartitionLog};
+    /// use kafka_coordination::group::offsets::{Caller, CommitOffsets, OffsetToCommit};
+    /// use kafka_coordination::group::{GroupConfig, GroupEnv};
+    /// use kafka_coordination::metadata::{ClusterImage, ImageChanges};
+    /// use kafka_coordination::producer::RecordBatch;
+    /// use kafka_coordination::{
+    ///     Monotonic, RequestId, SeededRandom, Timestamp, TopicId, TopicPartition,
+    /// };
+    ///
+    /// let env = &mut GroupEnv {
+    ///     now: Monotonic::from_millis(0),
+    ///     time: Timestamp::from_millis(1_700_000_000_000),
+    ///     image: &ClusterImage::new(),
+    ///     random: &mut SeededRandom::new(7),
+    /// };
+    /// let partition = TopicPartition::new("__consumer_offsets", 0);
+    /// let log = &mut PartitionLog::new(partition, Default::default());
+    /// log.set_leader_epoch(Some(0));
+    /// let mut shard = GroupShard::new(GroupConfig::default(), 0);
+    /// assert!(shard.poll(log, env, |_| Ok(())).is_none());
+    ///
+    /// // A group commits an offset for "orders".
+    /// let topic_id = TopicId::from_u128(1);
+    /// let offsets = &[OffsetToCommit {
+    ///     topic: "orders",
+    ///     topic_id,
+    ///     partition: 0,
+    ///     offset: 42,
+    ///     leader_epoch: None,
+    ///     metadata: "",
+    /// }];
+    /// let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
+    /// let commit = CommitOffsets { group_id: "billing", caller, retention_ms: None, offsets };
+    /// shard.coordinator().commit_offsets(RequestId(1), &commit, env);
+    /// let mut stored = Vec::new();
+    /// shard.poll(log, env, |batch| {
+    ///     stored = batch.parts().concat();
+    ///     Ok(())
+    /// });
+    /// log.advance_high_watermark(1);
+    ///
+    /// // A topic was deleted, and the shard was lost before it heard of that.
+    /// for (deleted, tombstones) in [(TopicId::from_u128(2), 0), (topic_id, 1)] {
+    ///     let mut shard = GroupShard::new(GroupConfig::default(), 0);
+    ///     shard.replay(&RecordBatch::read(&stored)?, &mut |_, _| None)?;
+    ///     shard.end_replay(log.end_offset());
+    ///     shard.image_changed(&ImageChanges::new([("orders", Some(deleted), None)], &[]), env);
+    ///     assert!(shard.poll(log, env, |_| Ok(())).is_none());
+    ///     assert_eq!(log.end_offset(), 1 + tombstones);
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn image_changed(&mut self, changes: &ImageChanges, env: &mut GroupEnv<'_>) {
         self.coordinator.image_changed(changes, env);
     }

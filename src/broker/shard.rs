@@ -15,6 +15,7 @@ use crate::transaction::{TransactionEnv, TransactionOutput, TransactionResponse}
 /// The coordinator for one partition of an internal topic: a [`GroupShard`], a
 /// [`TransactionShard`], or with the feature `share` a `ShareShard`. The trait is sealed.
 ///
+/// `examples/broker_layer/shards.rs` drives a shard of groups and one of transactions, without I/O.
 /// `examples/broker/coordinator/runtime.rs` has one asynchronous event loop for all types, with a
 /// task for each partition.
 ///

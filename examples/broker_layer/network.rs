@@ -1,0 +1,112 @@
+//! The sockets: a thread for each connection, which serves one request after the other.
+
+use crate::disk::SystemDisk;
+use crate::server::{self, Server};
+use crate::{Result, peers};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::wire::bytes::{Bytes, BytesMut};
+use kafka_coordination::wire::dispatch::ProduceOrder;
+use kafka_coordination::wire::kafka_protocol::messages::ApiKey;
+use kafka_coordination::wire::{self, Preamble, WireError};
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+use tracing::{debug, warn};
+
+/// Each may open one to another broker. The usual `ulimit -n` of 1,024 then leaves room for files.
+const MAX_CONNECTIONS: usize = 400;
+const MAX_FRAME_BYTES: u32 = 16 << 20;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+const PEER_TIMEOUT: Duration = Duration::from_secs(15);
+
+pub(crate) fn accept(listener: &TcpListener, server: &Server<SystemDisk>) -> ! {
+    // Each connection holds a clone.
+    let connections = Arc::new(());
+    thread::scope(|scope| {
+        loop {
+            let spawned = listener.accept().and_then(|(socket, client)| {
+                if Arc::strong_count(&connections) > MAX_CONNECTIONS {
+                    return Err(io::Error::other("there are `MAX_CONNECTIONS` already"));
+                }
+                let counted = Arc::clone(&connections);
+                thread::Builder::new().spawn_scoped(scope, move || {
+                    match serve(server, socket, client) {
+                        Err(error) if !error.is::<io::Error>() => warn!(%client, %error, "closed"),
+                        ended => debug!(%client, ?ended, "the client has gone"),
+                    }
+                    drop(counted);
+                })
+            });
+            if let Err(error) = spawned {
+                warn!(%error, "a connection is refused");
+                thread::sleep(Duration::from_millis(100));
+            }
+        }
+    })
+}
+
+fn serve(server: &Server<SystemDisk>, mut socket: TcpStream, client: SocketAddr) -> Result {
+    configure(&socket, IDLE_TIMEOUT)?;
+    let mut order = ProduceOrder::default();
+    loop {
+        let frame = read_frame(&mut socket)?;
+        if let Some(list) = frame.strip_prefix(peers::TOPICS_REQUEST) {
+            peers::receive_topics(server, str::from_utf8(list)?)?;
+            write_frame(&mut socket, b"")?;
+            continue;
+        }
+        let mut preamble = Preamble::read(&frame)?;
+        let response = match wire::decode_request(frame) {
+            // A newer client learns from a response of version 0 which versions it may use.
+            Err(WireError::UnsupportedVersion { .. })
+                if preamble.api_key == ApiKey::ApiVersions as i16 =>
+            {
+                preamble.api_version = 0;
+                let error = ErrorCode::UnsupportedVersion.code();
+                Some(server::api_versions(0).with_error_code(error).into())
+            }
+            Err(error) => return Err(error.into()),
+            Ok((header, request)) => server.respond(&header, request, client.ip(), &mut order)?,
+        };
+        if let Some(response) = response {
+            let mut frame = BytesMut::new();
+            wire::encode_response(preamble, &response, &mut frame)?;
+            write_frame(&mut socket, &frame)?;
+        }
+    }
+}
+
+/// Sends a request on a connection of its own, so that it waits behind no other.
+pub(crate) fn ask(address: SocketAddr, request: &[u8]) -> Result<Bytes> {
+    let mut socket = TcpStream::connect_timeout(&address, PEER_TIMEOUT)?;
+    configure(&socket, PEER_TIMEOUT)?;
+    write_frame(&mut socket, request)?;
+    read_frame(&mut socket)
+}
+
+fn configure(socket: &TcpStream, timeout: Duration) -> io::Result<()> {
+    socket.set_nodelay(true)?;
+    socket.set_read_timeout(Some(timeout))?;
+    socket.set_write_timeout(Some(timeout))
+}
+
+fn read_frame(socket: &mut TcpStream) -> Result<Bytes> {
+    let mut length = [0; 4];
+    socket.read_exact(&mut length)?;
+    let length = u32::from_be_bytes(length);
+    if length > MAX_FRAME_BYTES {
+        return Err(format!("a frame of {length} bytes is too large").into());
+    }
+    // The buffer grows with the bytes that come, and not with what the length claims.
+    let mut frame = Vec::new();
+    if socket.take(length.into()).read_to_end(&mut frame)? < length as usize {
+        return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
+    }
+    Ok(frame.into())
+}
+
+fn write_frame(socket: &mut TcpStream, frame: &[u8]) -> Result {
+    Ok(socket.write_all(&[&u32::try_from(frame.len())?.to_be_bytes(), frame].concat())?)
+}

@@ -1,0 +1,166 @@
+//! The requests of the tests, which reach a broker without sockets. Each must succeed.
+
+use super::simulated_disk::SimulatedDisk;
+use crate::Result;
+use crate::broker::Broker;
+use crate::server::Server;
+use crate::topics::Node;
+use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
+use kafka_coordination::transaction::ProducerKey;
+use kafka_coordination::wire::dispatch::ProduceOrder;
+use kafka_coordination::wire::kafka_protocol::messages::{
+    ApiKey, CreateTopicsRequest, EndTxnRequest, FetchRequest, InitProducerIdRequest,
+    ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest,
+    RequestHeader, RequestKind, ResponseKind, TopicName,
+    create_topics_request::CreatableTopic,
+    fetch_request::{FetchPartition, FetchTopic},
+    list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
+    offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
+    offset_fetch_request::OffsetFetchRequestTopic,
+    produce_request::{PartitionProduceData, TopicProduceData},
+};
+use kafka_coordination::wire::kafka_protocol::protocol::StrBytes;
+use kafka_coordination::{Clock, SystemClock};
+
+/// It has two partitions.
+const TOPIC: &str = "orders";
+const TRANSACTIONAL_ID: &str = "copier";
+
+macro_rules! ask {
+    ($client:expr, $api:ident, $version:expr, $request:expr) => {
+        match $client.ask(ApiKey::$api, $version, $request.into()) {
+            ResponseKind::$api(response) => response,
+            other => panic!("{other:?}"),
+        }
+    };
+}
+
+fn topic() -> TopicName {
+    StrBytes::from_static_str(TOPIC).into()
+}
+
+/// The id is so long that a few commits make a compaction due.
+fn group() -> StrBytes {
+    "g".repeat(7000).into()
+}
+
+pub(super) struct Client(pub(super) Server<SimulatedDisk>);
+
+impl Client {
+    pub(super) fn start(disk: &SimulatedDisk, node: Node) -> Result<Self> {
+        let ports = vec![0; node.count.try_into()?];
+        Ok(Self(Server::new(Broker::open(disk, node)?, &ports)))
+    }
+
+    fn ask(&self, api: ApiKey, version: i16, request: RequestKind) -> ResponseKind {
+        let header = RequestHeader::default().with_request_api_key(api as i16);
+        let (header, order) =
+            (header.with_request_api_version(version), &mut ProduceOrder::default());
+        self.0.respond(&header, request, [127, 0, 0, 1].into(), order).unwrap().unwrap()
+    }
+
+    pub(super) fn create_topic(&self) {
+        let topic = CreatableTopic::default().with_name(topic()).with_num_partitions(2);
+        let request =
+            CreateTopicsRequest::default().with_topics(vec![topic.with_replication_factor(3)]);
+        assert_eq!(ask!(self, CreateTopics, 7, request).topics[0].error_code, 0);
+    }
+
+    pub(super) fn has_topic(&self) -> bool {
+        let response = ask!(self, Metadata, 12, MetadataRequest::default().with_topics(None));
+        response.topics.iter().any(|it| it.name == Some(topic()))
+    }
+
+    pub(super) fn init_producer(&self, is_transactional: bool) -> ProducerKey {
+        let id = is_transactional.then(|| StrBytes::from_static_str(TRANSACTIONAL_ID).into());
+        let request = InitProducerIdRequest::default().with_transactional_id(id);
+        let response = ask!(self, InitProducerId, 5, request.with_transaction_timeout_ms(600_000));
+        assert_eq!(response.error_code, 0);
+        ProducerKey::new(*response.producer_id, response.producer_epoch)
+    }
+
+    /// Sends a producer's first batch for the partition.
+    pub(super) fn send(
+        &self,
+        partition: i32,
+        producer: ProducerKey,
+        is_transactional: bool,
+        value: &str,
+    ) {
+        let mut header = BatchHeader::new(SystemClock::new().timestamp());
+        header.producer_id = producer.id;
+        header.producer_epoch = producer.epoch;
+        header.base_sequence = 0;
+        header.is_transactional = is_transactional;
+        let batch = encode_records(header, [(&b""[..], Some(value.as_bytes()))]).unwrap();
+        self.produce(partition, batch, is_transactional);
+    }
+
+    pub(super) fn produce(&self, partition: i32, batch: Vec<u8>, is_transactional: bool) {
+        let id = is_transactional.then(|| StrBytes::from_static_str(TRANSACTIONAL_ID).into());
+        let data =
+            PartitionProduceData::default().with_index(partition).with_records(Some(batch.into()));
+        let data = TopicProduceData::default().with_name(topic()).with_partition_data(vec![data]);
+        let request = ProduceRequest::default().with_acks(-1).with_topic_data(vec![data]);
+        let response = ask!(self, Produce, 12, request.with_transactional_id(id));
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    }
+
+    pub(super) fn commit_transaction(&self, producer: ProducerKey) {
+        let request = EndTxnRequest::default()
+            .with_transactional_id(StrBytes::from_static_str(TRANSACTIONAL_ID).into())
+            .with_producer_id(producer.id.into())
+            .with_producer_epoch(producer.epoch);
+        assert_eq!(ask!(self, EndTxn, 5, request.with_committed(true)).error_code, 0);
+    }
+
+    pub(super) fn commit_offset(&self, offset: i64) {
+        let partitions =
+            vec![OffsetCommitRequestPartition::default().with_committed_offset(offset)];
+        let topic =
+            OffsetCommitRequestTopic::default().with_name(topic()).with_partitions(partitions);
+        let request = OffsetCommitRequest::default().with_group_id(group().into());
+        let response = ask!(self, OffsetCommit, 8, request.with_topics(vec![topic]));
+        assert_eq!(response.topics[0].partitions[0].error_code, 0);
+    }
+
+    pub(super) fn committed_offset(&self) -> i64 {
+        let topic =
+            OffsetFetchRequestTopic::default().with_name(topic()).with_partition_indexes(vec![0]);
+        let request = OffsetFetchRequest::default().with_group_id(group().into());
+        let response = ask!(self, OffsetFetch, 7, request.with_topics(Some(vec![topic])));
+        assert_eq!(response.error_code, 0);
+        response.topics[0].partitions[0].committed_offset
+    }
+
+    /// The values that a consumer with `read_committed` gets.
+    pub(super) fn consume(&self, partition: i32) -> Vec<String> {
+        let partition =
+            FetchPartition::default().with_partition(partition).with_partition_max_bytes(1 << 20);
+        let topic = FetchTopic::default().with_topic(topic()).with_partitions(vec![partition]);
+        let request = FetchRequest::default().with_isolation_level(1).with_topics(vec![topic]);
+        let partition = ask!(self, Fetch, 12, request).responses.remove(0).partitions.remove(0);
+        assert_eq!((partition.error_code, partition.aborted_transactions), (0, Some(Vec::new())));
+        let (records, mut values) = (partition.records.unwrap_or_default(), Vec::new());
+        let mut rest = &records[..];
+        while !rest.is_empty() {
+            let (batch, after) = RecordBatch::read_first(rest).unwrap();
+            for record in batch.records().unwrap().filter(|_| !batch.header().is_control) {
+                values.push(String::from_utf8(record.unwrap().value.unwrap().to_vec()).unwrap());
+            }
+            rest = after;
+        }
+        values
+    }
+
+    /// The timestamp and the offset that `ListOffsets` finds in partition 0.
+    pub(super) fn find(&self, timestamp: i64) -> (i64, i64) {
+        let partitions = vec![ListOffsetsPartition::default().with_timestamp(timestamp)];
+        let topic = ListOffsetsTopic::default().with_name(topic()).with_partitions(partitions);
+        let request = ListOffsetsRequest::default().with_replica_id((-1).into());
+        let response = ask!(self, ListOffsets, 7, request.with_topics(vec![topic]));
+        let found = &response.topics[0].partitions[0];
+        assert_eq!(found.error_code, 0);
+        (found.timestamp, found.offset)
+    }
+}
