@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 
 import addresses
+import broker_layer
 import check
 import command_line
 import compatibility
@@ -320,6 +321,8 @@ def with_files(run_scenario, kinds, options, program):
             run_scenario("refusals-diskless", refusals.of_diskless, transformers, start=holding)
     if is_example and JAVA in kinds and CONFLUENT in kinds:
         run_scenario("host-stored-groups", stored_groups.kills, start=stored_groups.Example)
+    if is_example:
+        broker_layer.run_scenarios(run_scenario, kinds)
 
 
 def arguments():
