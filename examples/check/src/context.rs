@@ -59,6 +59,7 @@ pub(crate) struct Context {
     events: Sender<Event>,
     pub(crate) first_record: FirstRecord,
     pub(crate) has_restarted: Cell<bool>,
+    uses_oldest_versions: Cell<bool>,
 }
 
 impl Context {
@@ -78,6 +79,7 @@ impl Context {
             events,
             first_record,
             has_restarted: Cell::new(false),
+            uses_oldest_versions: Cell::new(false),
         }
     }
 
@@ -155,6 +157,18 @@ impl Context {
                 Err(_) => thread::sleep(BACKOFF),
             }
         }
+    }
+
+    /// Sends each request of the step in the oldest version that will do, and not in the newest.
+    pub(crate) fn in_oldest_versions<T>(&self, step: impl FnOnce() -> Result<T>) -> Result<T> {
+        let before = self.uses_oldest_versions.replace(true);
+        let result = step();
+        self.uses_oldest_versions.set(before);
+        result.map_err(|it| it.with("in the oldest versions"))
+    }
+
+    pub(crate) fn uses_oldest_versions(&self) -> bool {
+        self.uses_oldest_versions.get()
     }
 
     /// Gives the step only a moment for all its waits.

@@ -22,6 +22,8 @@ pub(crate) enum Error {
     Gone(String),
     /// The broker has the mistake that the check looks for.
     Mistake(String),
+    /// It has another mistake than the check's entry describes. The sentences give harm and repair.
+    OtherMistake(String, &'static str),
 }
 
 impl Error {
@@ -42,6 +44,16 @@ impl Error {
             other => other,
         }
     }
+
+    /// Adds to what has come the circumstance in which it has.
+    pub(crate) fn with(mut self, circumstance: impl Display) -> Self {
+        if let Self::Mistake(came) | Self::OtherMistake(came, _) | Self::Unexpected(came) =
+            &mut self
+        {
+            *came = format!("{came}, {circumstance}");
+        }
+        self
+    }
 }
 
 impl Display for Error {
@@ -52,7 +64,8 @@ impl Display for Error {
         | Self::Unexpected(text)
         | Self::Undecodable(text)
         | Self::Gone(text)
-        | Self::Mistake(text)) = self;
+        | Self::Mistake(text)
+        | Self::OtherMistake(text, _)) = self;
         formatter.write_str(text)
     }
 }
@@ -68,6 +81,14 @@ impl<T> Blame for Result<T> {
             Error::Unexpected(came) => Error::Mistake(came),
             other => other,
         })
+    }
+}
+
+/// The result of a step that a check can do without, if the broker lacks its API.
+pub(crate) fn optional(step: Result) -> Result {
+    match step {
+        Err(Error::Skipped(_)) => Ok(()),
+        result => result,
     }
 }
 

@@ -4,6 +4,7 @@ use crate::verdict::{Outcome, Verdict};
 use quick_xml::Writer;
 use quick_xml::events::{BytesDecl, BytesText, Event};
 use std::io::{self, Write};
+use std::time::Duration;
 
 const PROGRAM: &str = env!("CARGO_PKG_NAME");
 
@@ -12,6 +13,7 @@ struct Case<'a> {
     name: &'a str,
     outcome: Outcome,
     text: &'a str,
+    time: Duration,
 }
 
 /// `problem` is the reason for the status 2. As a further case, it keeps such a run from looking good.
@@ -19,21 +21,24 @@ pub(crate) fn write(
     file: impl Write,
     verdicts: &[Verdict],
     problem: Option<&str>,
+    time: Duration,
 ) -> io::Result<()> {
-    let checks = verdicts.iter().map(|Verdict { check, outcome, text }| Case {
+    let checks = verdicts.iter().map(|Verdict { check, outcome, text, time }| Case {
         module: check.module(),
         name: check.name,
         outcome: *outcome,
         text,
+        time: *time,
     });
     let outcome = Outcome::NotChecked;
-    let run = problem.map(|text| Case { module: PROGRAM, name: "run", outcome, text });
+    let run = problem.map(|text| Case { module: PROGRAM, name: "run", outcome, text, time });
     let cases: Vec<Case<'_>> = checks.chain(run).collect();
     let count = |outcome| cases.iter().filter(|it| it.outcome == outcome).count().to_string();
 
     let mut writer = Writer::new_with_indent(io::BufWriter::new(file), b' ', 2);
     writer.write_event(Event::Decl(BytesDecl::new("1.0", Some("UTF-8"), None)))?;
-    writer.create_element("testsuites").write_inner_content(|writer| {
+    let time = ("time", &*seconds(time));
+    writer.create_element("testsuites").with_attribute(time).write_inner_content(|writer| {
         writer
             .create_element("testsuite")
             .with_attribute(("name", PROGRAM))
@@ -41,15 +46,21 @@ pub(crate) fn write(
             .with_attribute(("failures", &*count(Outcome::Failed)))
             .with_attribute(("errors", &*count(Outcome::NotChecked)))
             .with_attribute(("skipped", &*count(Outcome::Skipped)))
+            .with_attribute(time)
             .write_inner_content(|writer| cases.iter().try_for_each(|it| it.write(writer)))
             .map(drop)
     })?;
     writer.into_inner().flush()
 }
 
+fn seconds(time: Duration) -> String {
+    format!("{:.3}", time.as_secs_f64())
+}
+
 impl Case<'_> {
     fn write(&self, writer: &mut Writer<impl Write>) -> io::Result<()> {
-        let attributes = [("classname", self.module), ("name", self.name)];
+        let time = seconds(self.time);
+        let attributes = [("classname", self.module), ("name", self.name), ("time", &time)];
         let case = writer.create_element("testcase").with_attributes(attributes);
         let kind = match self.outcome {
             Outcome::Passed => return case.write_empty().map(drop),

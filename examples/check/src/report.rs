@@ -9,31 +9,50 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 const NOT_CHECKED: u8 = 2;
 /// The width of a terminal that does not set `COLUMNS`.
 const DEFAULT_COLUMNS: usize = 80;
+
+/// A check that has ended.
+pub(crate) struct Ended {
+    pub(crate) check: &'static Check,
+    pub(crate) result: Result,
+    pub(crate) time: Duration,
+    pub(crate) is_required: bool,
+}
 
 pub(crate) struct Report {
     verdicts: Vec<Verdict>,
     /// The failures that blame no step: what has come, and the first check that has met it.
     causes: Vec<(String, &'static str)>,
     junit: Option<File>,
+    start: Instant,
 }
 
 impl Report {
     /// Empties the file at once, so that an interrupted run leaves no earlier report.
     pub(crate) fn new(junit: Option<&Path>) -> io::Result<Self> {
         let junit = junit.map(File::create).transpose()?;
-        Ok(Self { verdicts: Vec::new(), causes: Vec::new(), junit })
+        Ok(Self { verdicts: Vec::new(), causes: Vec::new(), junit, start: Instant::now() })
     }
 
-    /// Prints the check's line. A required check fails in place of a skip.
-    pub(crate) fn add(&mut self, check: &'static Check, result: Result, is_required: bool) {
+    /// Prints the lines of checks that have run side by side.
+    pub(crate) fn add_stage(&mut self, stage: Vec<Ended>) {
+        let suspects = stage.iter().filter(|it| matches!(it.result, Err(Error::Gone(_))));
+        let suspects: Vec<&str> = suspects.map(|it| it.check.name).collect();
+        for ended in stage {
+            self.add(ended, &suspects);
+        }
+    }
+
+    /// A required check fails in place of a skip.
+    fn add(&mut self, Ended { check, result, time, is_required }: Ended, suspects: &[&str]) {
         // Any other skip leaves a status that is not 0 already.
         let is_missing = is_required && matches!(result, Err(Error::Skipped(_)));
         let result = result.map_err(|error| self.unless_repeated(check, error));
-        let mut verdict = Verdict::new(check, &result);
+        let mut verdict = Verdict::new(check, &result, time, suspects);
         if is_missing {
             verdict.outcome = Outcome::Failed;
             verdict.text = format!("It is required, but was skipped: {}.", verdict.text);
@@ -75,7 +94,8 @@ impl Report {
             _ => (passed == 0).then(|| "no check ran".to_owned()),
         };
         if let Some(file) = &self.junit
-            && let Err(error) = junit::write(file, &self.verdicts, problem.as_deref())
+            && let Err(error) =
+                junit::write(file, &self.verdicts, problem.as_deref(), self.start.elapsed())
         {
             return not_checked(&format!("--junit cannot write its file: {error}"));
         }

@@ -8,7 +8,7 @@ use crate::checks::{Check, Need};
 use crate::client::{self, Connection, Versions};
 use crate::context::{self, Command, Context, Event, FirstRecord, NO_TIME, PATIENCE, Resource};
 use crate::error::{Error, Result};
-use crate::report::{self, Report};
+use crate::report::{self, Ended, Report};
 use crate::verdict::{REMEDY_FOR_A_STOP, escaped};
 use std::panic::{self, AssertUnwindSafe};
 use std::process::{self, ExitCode, Stdio};
@@ -52,9 +52,7 @@ pub(crate) fn run(
     };
     let versions = match Connection::open(&runner.context("", runner.end), address) {
         Ok(connection) => connection.versions,
-        Err(came) => {
-            return runner.report.finish(Some(&format!("no broker at {address}. Got {came}")));
-        }
+        Err(error) => return runner.report.finish(Some(&no_broker(address, &error))),
     };
     report::introduce(&runner.id);
     for stage in stages {
@@ -63,6 +61,15 @@ pub(crate) fn run(
     }
     runner.clean_up();
     runner.report.finish(runner.failed_command.as_deref())
+}
+
+fn no_broker(address: &str, error: &Error) -> String {
+    // A listener with TLS closes the connection, stays silent, or sends an alert.
+    let hint = "The program needs a listener without TLS or SASL";
+    match error {
+        Error::NotChecked(reason) => format!("no broker at {address}: {reason}. {hint}"),
+        came => format!("no broker at {address}. Got {came}. {hint}"),
+    }
 }
 
 struct Runner<'a> {
@@ -127,7 +134,7 @@ impl Runner<'_> {
     }
 
     fn run_stage(&mut self, stage: &[&'static Check], versions: &Versions) {
-        let end = self.end_of_step();
+        let (start, end) = (Instant::now(), self.end_of_step());
         for (position, &check) in stage.iter().enumerate() {
             let applies = self.applies(check, versions);
             let context = self.context(check.name, end);
@@ -150,7 +157,7 @@ impl Runner<'_> {
                 }
                 Event::Ended(position, result) => {
                     self.is_broker_gone |= matches!(result, Err(Error::Gone(_)));
-                    results.push((position, result));
+                    results.push((position, result, start.elapsed()));
                 }
             }
             if let Some(command) = awaited.take_if(|_| waiting.len() + results.len() == stage.len())
@@ -161,10 +168,14 @@ impl Runner<'_> {
                 }
             }
         }
-        results.sort_by_key(|(position, _)| *position);
-        for (check, (_, result)) in stage.iter().zip(results) {
-            self.report.add(check, result, self.is_required(check, versions));
-        }
+        results.sort_by_key(|(position, ..)| *position);
+        let ended = stage.iter().zip(results).map(|(check, (_, result, time))| Ended {
+            check,
+            result,
+            time,
+            is_required: self.is_required(check, versions),
+        });
+        self.report.add_stage(ended.collect());
         // A check that has failed, or its command, must not leave the broker without storage.
         if self.writes_fail {
             self.run_command(Command::ResumeWrites);

@@ -2,6 +2,7 @@
 
 use crate::checks::{Check, Need};
 use crate::error::{Error, Result};
+use std::time::Duration;
 
 /// A broker chooses some of the text of an error, so its length has a limit.
 const MAX_CHARACTERS: usize = 300;
@@ -23,12 +24,19 @@ pub(crate) struct Verdict {
     pub(crate) outcome: Outcome,
     /// Printable ASCII. It is empty if the check has passed.
     pub(crate) text: String,
+    pub(crate) time: Duration,
 }
 
 impl Verdict {
-    pub(crate) fn new(check: &'static Check, result: &Result) -> Self {
+    /// `suspects` are the checks that were running when the broker stopped, if it has.
+    pub(crate) fn new(
+        check: &'static Check,
+        result: &Result,
+        time: Duration,
+        suspects: &[&str],
+    ) -> Self {
         let Err(error) = result else {
-            return Self { check, outcome: Outcome::Passed, text: String::new() };
+            return Self { check, outcome: Outcome::Passed, text: String::new(), time };
         };
         let came = escaped(&error.to_string());
         let failed = |text| (Outcome::Failed, text);
@@ -36,16 +44,22 @@ impl Verdict {
             Error::Skipped(_) => (Outcome::Skipped, came),
             Error::NotChecked(_) => (Outcome::NotChecked, came),
             Error::Mistake(_) => failed(mistake(check, &came)),
+            Error::OtherMistake(_, advice) => failed(format!("Got {came}. {advice}.")),
             Error::Retriable(_) | Error::Unexpected(_) => {
                 failed(format!("Its set-up has failed. Got {came}."))
             }
             Error::Gone(_) if check.needs.contains(&Need::FailedWrites) => {
                 failed(format!("The broker has stopped. Got {came}. {REMEDY_FOR_A_STOP}."))
             }
+            Error::Gone(_) if suspects.len() > 1 => failed(format!(
+                "The broker has stopped. Got {came}. Each of these checks was running, and may \
+                 have caused that, so try each with --only: {}.",
+                suspects.join(", ")
+            )),
             Error::Gone(_) => failed(format!("The broker has stopped. Got {came}.")),
             Error::Undecodable(_) => failed(format!("It could not go on. Got {came}.")),
         };
-        Self { check, outcome, text }
+        Self { check, outcome, text, time }
     }
 
     pub(crate) fn line(&self) -> String {

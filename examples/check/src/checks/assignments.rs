@@ -6,7 +6,7 @@ use crate::client::{ConsumerMember, Group, Partition, Subscription, Topic};
 use crate::context::{Command, Context};
 use crate::error::{Blame, Result, require};
 use kafka_protocol::messages::ApiKey::{
-    ConsumerGroupHeartbeat, CreatePartitions, IncrementalAlterConfigs,
+    ConsumerGroupHeartbeat, CreatePartitions, IncrementalAlterConfigs, Metadata,
 };
 use std::time::Duration;
 
@@ -21,12 +21,14 @@ pub(super) const CHECKS: &[Check] = &[
         name: "group-topic-ids",
         needs: &[HEARTBEATS],
         sent: "a join with ConsumerGroupHeartbeat, which the broker has accepted, and Metadata",
-        expected: "the topic's id, by which an assignment names it",
-        harm: "A consumer with group.protocol=consumer reads nothing, and reports no error",
+        expected: "the topic's id, by which an assignment names it, and Metadata 12 to look it up",
+        harm: "A consumer with group.protocol=consumer reads nothing, or fails",
         repair: "step 4, and \"What the rest of your broker provides\"",
         run: |context| {
             let (group, topic) = (Group::new(context), Topic::new(context)?);
             ConsumerMember::join(&group, &Subscription::Topic(&topic.name))?;
+            let newest = group.connect()?.versions.highest(Metadata, 0..=i16::MAX)?;
+            require(newest >= 12, format!("Metadata only up to version {newest}"))?;
             require(!topic.id.is_nil(), "no topic id")
         },
     },
@@ -164,7 +166,7 @@ pub(super) const CHECKS: &[Check] = &[
                 Ok(member.heartbeat_interval_ms == interval)
             });
             // The config would outlive its group.
-            let removed = group.configure(INTERVAL_CONFIG, None);
+            let removed = context.in_oldest_versions(|| group.configure(INTERVAL_CONFIG, None));
             applied.blamed().and(removed)
         },
     },

@@ -1,6 +1,7 @@
 //! Fetches without a session: their waits, limits and errors.
 
-use super::{Check, Need};
+use super::{Check, Need, require_in_oldest_too};
+use crate::client::IsolationLevel::{self, ReadCommitted, ReadUncommitted};
 use crate::client::{Fetch, Fetched, Log, Partition};
 use crate::context::{Context, random};
 use crate::error::{Blame, Error, Result, require};
@@ -20,14 +21,19 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         name: "fetch-oldest-version",
         needs: &[],
-        sent: "a fetch without a session, in the oldest version that the broker lists",
-        expected: "the partition's records",
+        sent: "a fetch without a session and ListOffsets, in the oldest versions that the broker lists",
+        expected: "the partition's records, and its end",
         harm: "Older clients get no records",
         repair: "step 2",
         run: |context| {
             let log = readable_log(context)?;
-            let fetch = Fetch { is_oldest: true, ..log.fetch_from_start() };
-            at_both_levels(|level| await_record(&log, &fetch.at(level)).blamed())
+            let fetch = |level| await_record(&log, &log.fetch_from_start().at(level)).blamed();
+            context.in_oldest_versions(|| at_both_levels(fetch))?;
+            // The set-up has fetched the log's only record, so its end has been published.
+            require_in_oldest_too(context, || {
+                let end = log.list_offset(Fetch::LATEST, ReadUncommitted)?;
+                require(end == log.end, format!("the end {end} in place of {}", log.end))
+            })
         },
     },
     Check {
@@ -129,10 +135,10 @@ pub(super) const CHECKS: &[Check] = &[
     },
 ];
 
-/// Passes `is_read_committed`. Java's consumer has the first level by default, librdkafka the second.
-pub(super) fn at_both_levels(mut scenario: impl FnMut(bool) -> Result) -> Result {
-    scenario(false)?;
-    scenario(true).map_err(|error| match error {
+/// Java's consumer has the first level by default, librdkafka the second.
+pub(super) fn at_both_levels(mut scenario: impl FnMut(IsolationLevel) -> Result) -> Result {
+    scenario(ReadUncommitted)?;
+    scenario(ReadCommitted).map_err(|error| match error {
         Error::Mistake(came) => Error::Mistake(format!("{came}, with read_committed")),
         other => other,
     })

@@ -1,9 +1,11 @@
 //! The members of classic groups.
 
-use super::{Check, Need};
-use crate::client::{self, ClassicMember, ConsumerMember, Group, Subscription, Topic};
+use super::fetches::ARRIVAL;
+use super::offsets::require_offset;
+use super::{Check, Need, require_in_oldest_too};
+use crate::client::{self, ClassicMember, Committer, ConsumerMember, Group, Subscription, Topic};
 use crate::context::{Command, Context};
-use crate::error::{Blame, Error, Result, require};
+use crate::error::{Blame, Error, Result, optional, require};
 use kafka_protocol::messages::ApiKey;
 use std::time::{Duration, Instant};
 
@@ -38,16 +40,28 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         name: "group-oldest-version",
         needs: CLASSIC,
-        sent: "the joins of one member and then another, in the oldest version that the broker lists",
-        expected: "a rebalance that waits for the first member",
-        harm: "Older consumers remove each other from their group",
+        sent: "the requests of consumers, in the oldest versions that the broker lists",
+        expected: "a rebalance that waits for the first member, and the committed offset",
+        harm: "Older consumers fail, or remove each other from their group",
         repair: "step 1",
+        run: require_oldest_versions,
+    },
+    Check {
+        name: "group-repeated-join",
+        needs: &[Need::Api(ApiKey::JoinGroup, 4)],
+        sent: "a join that waits for another member, and the same join on a new connection",
+        expected: "that join to wait too, and then one generation of both members",
+        harm: "A consumer that loses its connection during a rebalance cannot join",
+        repair: "steps 1 and 2",
         run: |context| {
-            let [mut first, mut second] = members(context, |it| it.state.is_oldest = true)?;
-            ClassicMember::form_group(&mut [&mut first]).blamed()?;
-            let id = first.state.committer.member_id.clone();
-            ClassicMember::form_group(&mut [&mut first, &mut second]).blamed()?;
-            require(first.state.committer.member_id == id, "the removal of the first member")
+            let [mut first, mut second] = members(context, |_| {})?;
+            get_member_id(context, &mut first, &mut second)?;
+            second.join_or_wait(ARRIVAL)?;
+            // If the first join arrived last, it would take the place of the second.
+            context.until("heartbeats without a rebalance", || Ok(first.heartbeat().is_err()))?;
+            second.disconnect();
+            second.join_or_wait(ARRIVAL).blamed()?;
+            ClassicMember::form_group(&mut [&mut first, &mut second]).blamed()
         },
     },
     Check {
@@ -114,15 +128,7 @@ pub(super) const CHECKS: &[Check] = &[
         repair: "step 2",
         run: |context| {
             let [mut first, mut dead, mut second] = with_short_sessions(context)?;
-            // A group's first rebalance has a timer of its own.
-            ClassicMember::form_group(&mut [&mut first])?;
-            context.until("no member id", || {
-                _ = (first.poll(), dead.poll());
-                Ok(!dead.state.committer.member_id.is_empty())
-            })?;
-            if dead.state.committer.epoch >= 0 {
-                return Err(Error::Skipped("the broker gives out no id before a join".into()));
-            }
+            get_member_id(context, &mut first, &mut dead)?;
             ClassicMember::form_group(&mut [&mut first, &mut second]).blamed()
         },
     },
@@ -165,6 +171,47 @@ pub(super) const CHECKS: &[Check] = &[
         },
     },
 ];
+
+fn require_oldest_versions(context: &Context) -> Result {
+    let (group, topic) = (Group::new(context), Topic::new(context)?);
+    let [mut first, mut second] = [(); 2].map(|()| ClassicMember::new(&group, &topic));
+    let rebalance = || {
+        ClassicMember::form_group(&mut [&mut first])?;
+        let id = first.state.committer.member_id.clone();
+        ClassicMember::form_group(&mut [&mut first, &mut second])?;
+        require(first.state.committer.member_id == id, "the removal of the first member")?;
+        optional(context.retry(|| second.leave()))
+    };
+    context.in_oldest_versions(rebalance).blamed()?;
+    require_in_oldest_too(context, || {
+        let group = Group::new(context);
+        group.commit(&Committer::NO_MEMBER, &topic, 1)?;
+        require_offset(group.offset(&topic)?, 1)
+    })?;
+    require_in_oldest_too(context, || {
+        let partition = topic.clone().with_id()?.partition(0);
+        ConsumerMember::join(&Group::new(context), &Subscription::Topic(&topic.name))?
+            .await_assignment(&partition)
+    })
+}
+
+/// Makes `first` the only member, and gets `new` the id with which it can join (KIP-394).
+fn get_member_id<'a>(
+    context: &Context,
+    first: &mut ClassicMember<'a>,
+    new: &mut ClassicMember<'a>,
+) -> Result {
+    // A group's first rebalance has a timer of its own.
+    ClassicMember::form_group(&mut [first])?;
+    context.until("no member id", || {
+        _ = (first.poll(), new.poll());
+        Ok(!new.state.committer.member_id.is_empty())
+    })?;
+    if new.state.committer.epoch >= 0 {
+        return Err(Error::Skipped("the broker gives out no id before a join".into()));
+    }
+    Ok(())
+}
 
 /// Members of a new group, each with this change.
 fn members<const N: usize>(

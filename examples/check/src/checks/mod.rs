@@ -1,7 +1,8 @@
 //! The checks. To add one, add its entry to the list in the file of its subject.
 //!
 //! An error that a scenario returns with `?` is a failed set-up, which blames no step of a guide.
-//! Only `require` and `blamed` report the mistake that the entry describes.
+//! Only `require` and `blamed` report the mistake that the entry describes. For a mistake with
+//! another harm or repair, a scenario returns `Error::OtherMistake`.
 
 mod assignments;
 mod fetches;
@@ -15,7 +16,7 @@ mod sessions;
 mod transactions;
 
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::{Blame, Error, Result};
 use kafka_protocol::messages::ApiKey;
 use std::fmt::{self, Display};
 use std::time::{Duration, Instant};
@@ -117,6 +118,16 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Check> {
         transactions::CHECKS,
     ];
     lists.into_iter().flatten()
+}
+
+/// A step that works in the newest versions must work in the oldest. Otherwise the broker lacks
+/// what it needs, or has a fault that is the subject of another check.
+fn require_in_oldest_too(context: &Context, mut step: impl FnMut() -> Result) -> Result {
+    match step() {
+        Ok(()) => context.in_oldest_versions(step).blamed(),
+        Err(error @ Error::NotChecked(_)) => Err(error),
+        Err(_) => Ok(()),
+    }
 }
 
 /// The result of a check that has seen no write fail, and so has shown nothing.

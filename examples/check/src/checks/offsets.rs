@@ -1,7 +1,7 @@
 //! Committed offsets.
 
 use super::members::CLASSIC;
-use super::{Check, Need, hold_time, writes_did_not_fail};
+use super::{Check, Need, hold_time, require_in_oldest_too, writes_did_not_fail};
 use crate::client::{
     ClassicMember, Committer, ConsumerMember, Group, Partition, Subscription, Topic,
 };
@@ -219,7 +219,13 @@ pub(super) const CHECKS: &[Check] = &[
             // Kafka's consumers of the classic protocol ask by name.
             let by_name = new.without_id();
             let is_gone = || Ok(group.offset(&new)? == -1 && group.offset(&by_name)? == -1);
-            context.until("the old topic's offset", is_gone).blamed()
+            context.until("the old topic's offset", is_gone).blamed()?;
+            // No other check that needs no command may delete a group.
+            let deletes = || {
+                let group = Group::new(context);
+                group.commit(&Committer::NO_MEMBER, &new, 1).and_then(|()| group.delete())
+            };
+            require_in_oldest_too(context, deletes).map_err(Error::in_set_up)
         },
     },
 ];

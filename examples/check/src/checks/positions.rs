@@ -4,6 +4,7 @@ use super::fetches::{
     at_both_levels, await_record, is_out_of_range, readable_log, require_retriable_error,
 };
 use super::{Check, Need};
+use crate::client::IsolationLevel::{self, ReadCommitted, ReadUncommitted};
 use crate::client::{Batch, Connection, Fetch, Log, Produced, Topic};
 use crate::context::Context;
 use crate::error::{Blame, Error, Result, entry, require, success};
@@ -47,7 +48,7 @@ pub(super) const CHECKS: &[Check] = &[
         run: |context| {
             let mut log = readable_log(context)?;
             log.store_all(&[Batch::plain_of(0..3), Batch::plain_of(3..6)])?;
-            for record in log.read_whole(false)?.in_order()? {
+            for record in log.read_whole(ReadUncommitted)?.in_order()? {
                 let fetch = Fetch::of([(&log.partition, record.offset)]);
                 at_both_levels(|level| await_record(&log, &fetch.at(level)).blamed())?;
             }
@@ -90,7 +91,8 @@ pub(super) const CHECKS: &[Check] = &[
             at_both_levels(|level| {
                 context.retry(|| require_start(&log, level)).blamed()?;
                 require_out_of_range(&log, deleted, level)
-            })
+            })?;
+            context.in_oldest_versions(|| log.delete_records())
         },
     },
     Check {
@@ -109,7 +111,7 @@ pub(super) const CHECKS: &[Check] = &[
         name: "fetch-leader-epoch",
         // Clients trust the epochs of no earlier version.
         needs: &[Need::Api(Metadata, 9)],
-        sent: "a fetch and ListOffsets with the leader epoch that Metadata gives, and a later one",
+        sent: "a fetch and ListOffsets with the leader epoch that Metadata gives, and above 0 a later one",
         expected: "no later epoch, and only for that one an error such as UNKNOWN_LEADER_EPOCH (75)",
         harm: "A consumer waits for metadata that never comes, or reads from a former leader",
         repair: REPAIR,
@@ -131,17 +133,17 @@ fn require_within(what: &str, value: i64, right: RangeInclusive<i64>) -> Result 
 }
 
 /// Clients ignore a log start offset of -1.
-fn require_ends(logs: &[Log<'_>; 3], is_read_committed: bool) -> Result {
+fn require_ends(logs: &[Log<'_>; 3], level: IsolationLevel) -> Result {
     let [a, b, c] = logs;
     let fetch = Fetch::of([(&a.partition, a.end), (&b.partition, b.end), (&c.partition, c.start)]);
-    let fetched = a.connect()?.fetch(&fetch.at(is_read_committed))?.successful()?.without_null()?;
+    let fetched = a.connect()?.fetch(&fetch.at(level))?.successful()?.without_null()?;
     for Log { partition, start, end, .. } in logs {
         let part = fetched.part(partition);
         let part = part.ok_or_else(|| Error::Mistake("a response that lacks one".into()))?;
         require_within("high watermark", part.high_watermark, *end..=*end)?;
         require_within("log start offset", part.log_start_offset, -1..=*start)?;
         require_within("preferred replica", part.preferred_read_replica.into(), -1..=-1)?;
-        if is_read_committed {
+        if level == ReadCommitted {
             require_within("last stable offset", part.last_stable_offset, *end..=*end)?;
         }
     }
@@ -149,16 +151,16 @@ fn require_ends(logs: &[Log<'_>; 3], is_read_committed: bool) -> Result {
     has_record.then_some(()).ok_or_else(|| Error::Retriable("responses without records".into()))
 }
 
-fn require_out_of_range(log: &Log<'_>, offset: i64, is_read_committed: bool) -> Result {
-    let fetch = Fetch::of([(&log.partition, offset)]).at(is_read_committed);
+fn require_out_of_range(log: &Log<'_>, offset: i64, level: IsolationLevel) -> Result {
+    let fetch = Fetch::of([(&log.partition, offset)]).at(level);
     let is_refused = || is_out_of_range(log.connect()?.fetch(&fetch)?, &log.partition);
     require(log.context().retry(is_refused).blamed()?, format!("no error at offset {offset}"))
 }
 
-fn require_listed(logs: &[Log<'_>; 3], is_read_committed: bool) -> Result {
+fn require_listed(logs: &[Log<'_>; 3], level: IsolationLevel) -> Result {
     let list = |time| {
         let times = Fetch::of(logs.each_ref().map(|it| (&it.partition, time)));
-        logs[0].connect()?.list_offsets(&times.at(is_read_committed))
+        logs[0].connect()?.list_offsets(&times.at(level))
     };
     for ((log, earliest), latest) in
         logs.iter().zip(list(Fetch::EARLIEST)?).zip(list(Fetch::LATEST)?)
@@ -177,7 +179,7 @@ fn require_offsets_by_time(context: &Context) -> Result {
     falling.edit = |it| it.timestamp += 20_000 - 10 * it.offset;
     log.store_all(&[rising, falling])?;
     // The times are those of the log, since a broker may set them itself.
-    let whole = log.read_whole(false)?;
+    let whole = log.read_whole(ReadUncommitted)?;
     let records = whole.in_order()?;
     for time in
         records.iter().flat_map(|it| [0, 1].map(|later| it.fields.timestamp.saturating_add(later)))
@@ -201,9 +203,9 @@ fn require_offsets_by_time(context: &Context) -> Result {
     Ok(())
 }
 
-fn require_start(log: &Log<'_>, is_read_committed: bool) -> Result {
+fn require_start(log: &Log<'_>, level: IsolationLevel) -> Result {
     let mut connection = log.connect()?;
-    let fetched = connection.fetch(&log.fetch_from_start().at(is_read_committed))?.successful()?;
+    let fetched = connection.fetch(&log.fetch_from_start().at(level))?.successful()?;
     let part = entry("Fetch", fetched.part(&log.partition))?;
     if part.log_start_offset != -1 {
         require_within("log start offset", part.log_start_offset, log.start..=log.start)?;
@@ -214,7 +216,7 @@ fn require_start(log: &Log<'_>, is_read_committed: bool) -> Result {
     {
         require_within("log start offset of Produce", log_start_offset, -1..=log.start)?;
     }
-    match log.list_offset(Fetch::EARLIEST, is_read_committed) {
+    match log.list_offset(Fetch::EARLIEST, level) {
         Err(Error::Skipped(_)) => Ok(()),
         earliest => require_within("earliest offset", earliest?, log.start..=log.start),
     }
@@ -249,8 +251,8 @@ fn require_leader_epoch(log: &Log<'_>) -> Result {
     let record = fetched.records(&log.partition).first();
     let record = record.ok_or_else(|| Error::Retriable("responses without records".into()))?;
     require_within("batch's epoch", record.fields.partition_leader_epoch.into(), known.clone())?;
-    // Earlier versions carry no epoch.
-    if connection.versions.highest(ApiKey::Fetch, 9..=i16::MAX).is_ok() {
+    // Earlier versions carry no epoch. If a broker's epoch is always 0, no client has a later one.
+    if leader_epoch > 0 && connection.versions.highest(ApiKey::Fetch, 9..=i16::MAX).is_ok() {
         let later =
             Fetch { leader_epoch: leader_epoch.saturating_add(1000), ..log.fetch_from_start() };
         require_retriable_error(log.connect()?.fetch(&later), &log.partition)?;

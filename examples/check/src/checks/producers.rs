@@ -1,6 +1,7 @@
 //! Idempotent producers on a broker that works.
 
 use super::{Check, Need};
+use crate::client::IsolationLevel::ReadUncommitted;
 use crate::client::{self, Batch, Connection, Flaw, Log, Produced, Producer, Topic};
 use crate::context::Context;
 use crate::error::{Blame, Error, Result, require};
@@ -67,11 +68,8 @@ pub(super) const CHECKS: &[Check] = &[
         harm: "A retry after a timeout is stored beside its original",
         repair: "step 4: pass each batch to `begin_write`, under the lock of its log",
         run: |context| {
-            let mut log = Log::new(context)?;
-            let batches: [Batch; 6] = Producer::new(context, 'a')?.batches();
-            let (first, others) = batches.split_at(1);
-            store_and_retry(&mut log, first)?;
-            for batch in others {
+            let (mut log, batches) = with_first_batch_retried(context)?;
+            for batch in &batches[1..] {
                 let (mut first, mut second) = (log.connect()?, log.connect()?);
                 let original = first.send_batch(&log.partition, batch)?;
                 let retry = second.produce(&log.partition, batch)?;
@@ -90,11 +88,8 @@ pub(super) const CHECKS: &[Check] = &[
         harm: "A client that loses its connection stores its records twice",
         repair: "step 4: write in a task that is never cancelled",
         run: |context| {
-            let mut log = Log::new(context)?;
-            let batches: [Batch; 6] = Producer::new(context, 'a')?.batches();
-            let (first, others) = batches.split_at(1);
-            store_and_retry(&mut log, first)?;
-            for batch in others {
+            let (mut log, batches) = with_first_batch_retried(context)?;
+            for batch in &batches[1..] {
                 _ = log.connect()?.send_batch(&log.partition, batch)?;
                 // This lets the original arrive first. If it does not, the check passes.
                 thread::sleep(Duration::from_millis(100));
@@ -186,8 +181,8 @@ pub(super) const CHECKS: &[Check] = &[
         name: "producer-first-sequence",
         needs: &[],
         sent: "a producer's first batch with the sequence number 7, to a log that has a record",
-        expected: "it to be stored, or UNKNOWN_PRODUCER_ID (59)",
-        harm: "A producer fails fatally once the broker has forgotten it",
+        expected: "it to be stored, or UNKNOWN_PRODUCER_ID (59) with the log start offset",
+        harm: "A producer fails or stalls once the broker has forgotten it",
         repair: "step 4",
         run: |context| {
             let mut log = Log::new(context)?;
@@ -328,12 +323,23 @@ pub(super) fn store_and_retry(log: &mut Log<'_>, batches: &[Batch]) -> Result<Ve
     Ok(offsets)
 }
 
+/// A log that has stored the first of these batches once, although it has got it twice.
+fn with_first_batch_retried(context: &Context) -> Result<(Log<'_>, [Batch; 6])> {
+    let mut log = Log::new(context)?;
+    let batches: [Batch; 6] = Producer::new(context, 'a')?.batches();
+    store_and_retry(&mut log, &batches[..1])?;
+    // The responses may lack offsets, so only the log shows whether a retry is recognised at all.
+    let is_stored_once = log.read()?.require(&batches[..1]);
+    is_stored_once.map_err(|it| it.with("after an ordinary retry").in_set_up())?;
+    Ok((log, batches))
+}
+
 fn require_invalid(context: &Context, flaw: Flaw) -> Result {
     let mut log = Log::new(context)?;
     let produced = log.connect()?.produce(&log.partition, &Batch::invalid(flaw))?;
     if produced.is_acknowledged() && flaw != Flaw::Checksum {
         // A broker that builds new batches from the records leaves the flaw behind.
-        return log.read_whole(false)?.require_no_gap_or_control();
+        return log.read_whole(ReadUncommitted)?.require_no_gap_or_control();
     }
     require(!produced.is_acknowledged(), produced)?;
     log.read()?.require([])
@@ -341,12 +347,16 @@ fn require_invalid(context: &Context, flaw: Flaw) -> Result {
 
 /// The log has no other batch of the producer, although this one is not its first.
 pub(super) fn require_unknown_producer(log: &mut Log<'_>, batch: &Batch) -> Result {
-    let stored =
-        log.context().retry(|| match log.connect()?.produce(&log.partition, batch)? {
-            // Kafka up to 2.4 responds so, and clients then start a new epoch.
-            Produced::Refused(UnknownProducerId, _) => Ok(None),
-            produced => produced.offset().blamed().map(|_| Some(batch)),
-        })?;
+    let store = || match log.connect()?.produce(&log.partition, batch)? {
+        // Java's producer repeats the batch until it gets a log start offset.
+        produced @ Produced::Refused { error: UnknownProducerId, log_start_offset: -1, .. } => {
+            Err(Error::Retriable(format!("{produced} with the log start offset -1")))
+        }
+        // Kafka up to 2.4 responds so, and clients then start a new epoch.
+        Produced::Refused { error: UnknownProducerId, .. } => Ok(None),
+        produced => produced.offset().map(|_| Some(batch)),
+    };
+    let stored = log.context().retry(store).blamed()?;
     log.read()?.require(stored)
 }
 
@@ -373,7 +383,8 @@ fn require_refusal(
         if position == 0 { result } else { result.blamed() }?;
     }
     let produced = log.connect()?.produce(&log.partition, wrong)?;
-    let is_expected = matches!(&produced, Produced::Refused(it, _) if errors.contains(it));
+    let is_expected =
+        matches!(&produced, Produced::Refused { error, .. } if errors.contains(error));
     require(is_expected || produced.is_retriable(), produced)?;
     log.read()?.require(stored)
 }

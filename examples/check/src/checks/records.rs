@@ -1,15 +1,38 @@
 //! What a log must keep of ordinary requests to produce, with or without a producer id.
 
-use super::{Check, Need};
-use crate::client::{Batch, Log, Produced, Producer, Topic};
+use super::fetches::await_record;
+use super::{Check, Need, require_in_oldest_too};
+use crate::client::IsolationLevel::ReadUncommitted;
+use crate::client::{self, Batch, Fetch, Log, Produced, Producer, Topic};
 use crate::context::{Command, Context};
-use crate::error::{Blame, Error, Result, require};
+use crate::error::{Blame, Error, Result, optional, require};
 use kafka_protocol::ResponseError::{self, InvalidRecord, UnsupportedCompressionType};
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::records::{Record, TimestampType};
 use std::time::Duration;
 
+const APPEND_TIME: &str = "Producers report a time that their records do not have. Unless the \
+    broker sets the times of records, respond with -1";
+
 pub(super) const CHECKS: &[Check] = &[
+    Check {
+        name: "producer-newer-client",
+        needs: &[],
+        sent: "a connection's first ApiVersions, in a version above those that the broker lists",
+        expected: "UNSUPPORTED_VERSION (35) in version 0, and an open connection (KIP-511)",
+        harm: "A client that is newer than the broker never connects",
+        repair: "step 1; before it, respond to each unknown version of ApiVersions with that error",
+        run: client::require_newer_client,
+    },
+    Check {
+        name: "producer-oldest-version",
+        needs: &[],
+        sent: "a producer's requests for a new topic, in the oldest versions that the broker lists",
+        expected: "its batch to be stored",
+        harm: "Older clients store no records",
+        repair: "steps 1 and 4",
+        run: require_oldest_versions,
+    },
     Check {
         name: "producer-offsets",
         needs: &[],
@@ -22,9 +45,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         name: "producer-restart-offsets",
         needs: &[Need::Restart],
-        sent: "batches before and after a restart",
+        sent: "batches, and after a restart a fetch of the last one, and another batch",
         expected: "their records at rising offsets, which are those of the responses",
-        harm: "Consumers skip the records whose offsets were given out before",
+        harm: "Consumers wait for the last records, or skip those whose offsets repeat",
         repair: "step 3: find the log end offset in your storage",
         run: |context| require_offsets(context, Some(Command::Restart)),
     },
@@ -116,10 +139,25 @@ pub(super) const CHECKS: &[Check] = &[
             log.store(&batch)?;
             log.read()?.require([&batch]).map_err(Error::in_set_up)?;
             deleted.delete_and_wait(context)?;
-            log.read().blamed()?.require([&batch])
+            log.read().blamed()?.require([&batch])?;
+            context.in_oldest_versions(|| kept.delete(context))
         },
     },
 ];
+
+fn require_oldest_versions(context: &Context) -> Result {
+    // This set-up shows that the newest versions work.
+    let newest = Log::new(context)?;
+    Producer::new(context, 'a')?;
+    let store = || {
+        optional(context.retry(|| newest.connect()?.repeat_api_versions()))?;
+        let (mut log, batch) = (Log::new(context)?, Producer::new(context, 'b')?.batch_at(0));
+        log.store(&batch).map(|_| (log, batch))
+    };
+    let (mut log, batch) = context.in_oldest_versions(store).blamed()?;
+    log.read()?.require([&batch])?;
+    require_in_oldest_too(context, || Topic::new(context)?.grow(context).map(drop))
+}
 
 /// Stores batches before and after the command.
 fn require_offsets(context: &Context, command: Option<Command>) -> Result {
@@ -129,20 +167,25 @@ fn require_offsets(context: &Context, command: Option<Command>) -> Result {
     batches.extend(Producer::new(context, 'a').map(|it| it.batch_at(0)));
     let mut offsets = log.store_all(&batches)?;
     if let Some(command) = command {
-        log.read_whole(false)?.require_at(&batches, &offsets).map_err(Error::in_set_up)?;
+        log.read_whole(ReadUncommitted)?
+            .require_at(&batches, &offsets)
+            .map_err(Error::in_set_up)?;
         context.run(command)?;
         log.find_again()?;
+        // A write could bring back a batch that the restart has hidden.
+        let last = Fetch::of([(&log.partition, log.end - 1)]);
+        await_record(&log, &last).blamed().map_err(|it| it.with("before the next write"))?;
     }
     let last = Batch::plain_of(4..6);
     offsets.push(log.store(&last)?);
     batches.push(last);
-    log.read_whole(false)?.require_at(&batches, &offsets)
+    log.read_whole(ReadUncommitted)?.require_at(&batches, &offsets)
 }
 
 /// A broker may refuse the batch with this error because of its config or its build.
 fn store_unless_refused(log: &Log<'_>, batch: &Batch, error: ResponseError) -> Result<Produced> {
     let store = || match log.connect()?.produce(&log.partition, batch)? {
-        refusal @ Produced::Refused(it, _) if it == error => {
+        refusal @ Produced::Refused { error: it, .. } if it == error => {
             Err(Error::Skipped(format!("the broker refuses its batch with {refusal}")))
         }
         produced => produced.offset().map(|_| produced),
@@ -174,9 +217,12 @@ fn require_contents(context: &Context) -> Result {
         let is_own = got.timestamp_type == TimestampType::LogAppend || time == sent.timestamp;
         require(is_own, format!("the time {time} in place of {}", sent.timestamp))?;
         // Clients report any time in the response as that of the record.
-        if let Produced::Acknowledged { log_append_time: told, .. } = produced {
-            let came = format!("the log append time {told}, and not -1, for the time {time}");
-            require(told == -1 || told == time, came)?;
+        if let Produced::Acknowledged { log_append_time: told, .. } = produced
+            && told != -1
+            && told != time
+        {
+            let came = format!("the log append time {told} from Produce, for the time {time}");
+            return Err(Error::OtherMistake(came, APPEND_TIME));
         }
     }
     Ok(())

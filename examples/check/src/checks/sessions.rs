@@ -6,6 +6,7 @@ use super::fetches::{
     LONG_WAIT, TRIES, is_out_of_range, readable_log, require_before_timeout, require_waits,
 };
 use super::{Check, Need};
+use crate::client::IsolationLevel::{ReadCommitted, ReadUncommitted};
 use crate::client::{Fetch, Fetched, Log, Session};
 use crate::context::Context;
 use crate::error::{Blame, Error, Result, name_of, require};
@@ -32,7 +33,7 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         name: "fetch-session-waits",
         needs: SESSIONS,
-        sent: "incremental fetches at the end of a partition",
+        sent: "incremental fetches at the end of a partition, which list it or list nothing",
         expected: "a response without an error once max_wait_ms has passed",
         harm: "An idle consumer polls without a pause, loses its session, or times out",
         repair: "step 5",
@@ -41,7 +42,10 @@ pub(super) const CHECKS: &[Check] = &[
             context.retry(|| continued_session(&log))?;
             let waits = || {
                 let (mut session, _) = Session::open(&log, &log.fetch_from_start())?;
-                require_waits(&log.fetch_from_end(), |it| session.fetch(it))
+                require_waits(&log.fetch_from_end(), |it| session.fetch(it))?;
+                // An idle consumer of Java's sends only these.
+                let unlisted = require_waits(&Fetch::default(), |it| session.fetch(it));
+                unlisted.map_err(|it| it.with("for fetches that list nothing"))
             };
             context.retry(waits).blamed()
         },
@@ -104,8 +108,8 @@ pub(super) const CHECKS: &[Check] = &[
         repair: "step 4: call `with_records`",
         run: |context| {
             let log = Log::new(context)?;
-            for is_read_committed in [false, true] {
-                let with_level = |fetch: Fetch| fetch.at(is_read_committed);
+            for level in [ReadUncommitted, ReadCommitted] {
+                let with_level = |fetch: Fetch| fetch.at(level);
                 context.retry(|| {
                     let (mut session, _) = Session::open(&log, &with_level(log.fetch_from_end()))?;
                     await_record(&mut session, &log, log.start, with_level(log.fetch_from_start()))

@@ -2,12 +2,13 @@
 
 use super::fetches::{ARRIVAL, LONG_WAIT, require_before_timeout};
 use super::offsets::require_offset;
-use super::{Check, Need};
+use super::{Check, Need, require_in_oldest_too};
+use crate::client::IsolationLevel::{ReadCommitted, ReadUncommitted};
 use crate::client::Outcome::{Abort, Commit};
 use crate::client::TransactionalProducer as Producer;
 use crate::client::{Batch, ClassicMember, Committer, Fetch, Group, Log, Stored, Topic};
 use crate::context::{Command, Context};
-use crate::error::{Blame, Error, Result, require};
+use crate::error::{Blame, Error, Result, optional, require};
 use kafka_protocol::ResponseError::{
     self, IllegalGeneration, InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState,
     ProducerFenced, StaleMemberEpoch, TransactionAbortable, UnknownMemberId,
@@ -27,8 +28,33 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(600);
 const FENCED: &[ResponseError] = &[InvalidProducerEpoch, ProducerFenced, InvalidProducerIdMapping];
 const ENDED: &[ResponseError] =
     &[InvalidProducerEpoch, ProducerFenced, InvalidTxnState, TransactionAbortable];
+const NOT_FENCED: &str = "The broker has aborted the transaction at its timeout, but does not \
+    fence its producer, which then commits only the rest or gets the wrong error. Raise the epoch \
+    with the abort, and respond with PRODUCER_FENCED (90). See docs/broker-layer.md, \
+    \"Transactions\"";
+const ENDED_BY_RESTART: &str = "The restart has ended a transaction that was open, so its producer \
+    fails. Load open transactions, and keep them open. See docs/broker-layer.md, \
+    \"Restarts\", step 2";
 
 pub(super) const CHECKS: &[Check] = &[
+    Check {
+        name: "transaction-coordinator",
+        needs: &[ADD, END],
+        sent: "FindCoordinator for a transactional id, and Metadata",
+        expected: "the node id of one of the brokers",
+        harm: "librdkafka never starts a transaction",
+        repair: "\"Requests\": `find_coordinator`",
+        run: Producer::require_listed_coordinator,
+    },
+    Check {
+        name: "transaction-oldest-version",
+        needs: &[ADD, END],
+        sent: "transactions with a record and an offset, in the oldest versions that are listed",
+        expected: "both to be committed",
+        harm: "Older clients cannot use transactions",
+        repair: "\"What a host advertises\"",
+        run: require_oldest_versions,
+    },
     Check {
         name: "transaction-series",
         needs: &[ADD, END],
@@ -108,7 +134,7 @@ pub(super) const CHECKS: &[Check] = &[
             in_each_version(context, |log, producer| {
                 producer.fork().end(Abort)?;
                 // Until the marker is written, a batch may still join the transaction.
-                log.read_at_level(true)?;
+                log.read_at_level(ReadCommitted)?;
                 require_error("Produce", producer.produce(log, "late"), ENDED)
             })
         },
@@ -142,7 +168,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         name: "transaction-timeout",
         needs: &[ADD, END],
-        sent: "records and an offset in a transaction that outlasts its timeout of 3 s, and a commit",
+        sent: "records and an offset in a transaction that outlasts its timeout of 3 s, and then \
+               a batch and a commit",
         expected: "an abort of both after that time, and an error such as PRODUCER_FENCED (90)",
         harm: "A producer that has crashed blocks consumers for ever",
         repair: "step 5: poll a shard at its `next_deadline`",
@@ -187,17 +214,27 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         name: "transaction-rebalance",
         needs: &[ADD, END, OFFSETS, Need::Api(ApiKey::JoinGroup, 0)],
-        sent: "AddOffsetsToTxn for a group between JoinGroup and SyncGroup",
-        expected: "success",
+        sent: "AddOffsetsToTxn and a member's offset, between its JoinGroup and its SyncGroup",
+        expected: "success, or retriable errors until the rebalance has ended",
         harm: "A producer fails fatally when its consumer's group rebalances",
         repair: "\"Requests\"",
         run: |context| {
-            let (group, topic) = (Group::new(context), Topic::new(context)?);
+            let (group, log) = (Group::new(context), Log::new(context)?);
             let mut producer = Producer::new(context, 1, Producer::DEFAULT_TIMEOUT)?;
-            let mut member = ClassicMember::new(&group, &topic);
+            let mut member = ClassicMember::new(&group, &log.partition.topic);
             member.state.withholds_sync = true;
             context.retry(|| member.poll())?;
-            producer.add_offsets(&group).blamed()?;
+            let mut send = |by: &Committer| stage(&mut producer, &group, by, &log, 1).blamed();
+            match context.briefly(|| send(&member.state.committer)) {
+                // The moment has passed with retriable errors, or without a response.
+                Err(Error::NotChecked(_)) => {
+                    member.state.withholds_sync = false;
+                    member.disconnect();
+                    ClassicMember::form_group(&mut [&mut member])?;
+                    send(&member.state.committer)?;
+                }
+                sent => sent?,
+            }
             producer.end(Abort)
         },
     },
@@ -294,11 +331,8 @@ fn check_each<'a, T>(
     })
 }
 
-fn in_version(producer: &Producer<'_>, mut error: Error) -> Error {
-    if let Error::Mistake(came) | Error::Unexpected(came) = &mut error {
-        *came = format!("{came}, in transaction version {}", producer.version);
-    }
-    error
+fn in_version(producer: &Producer<'_>, error: Error) -> Error {
+    error.with(format!("in transaction version {}", producer.version))
 }
 
 /// Begins a transaction, and returns a time before that.
@@ -327,7 +361,35 @@ fn require_error(request: &str, result: Result, errors: &[ResponseError]) -> Res
 
 /// Waits until no transaction is open. A consumer must then get these values, and no others.
 fn require_committed(log: &mut Log<'_>, values: &str) -> Result {
-    log.read_at_level(true)?.require_values(values.split_whitespace())
+    log.read_at_level(ReadCommitted)?.require_values(values.split_whitespace())
+}
+
+/// `seen` is what clients see of an open transaction. If that is wrong because a restart has ended
+/// the transaction, the broker neither leaks nor hides anything, and needs another repair.
+fn unless_ended_by_restart(context: &Context, producer: &mut Producer<'_>, seen: Result) -> Result {
+    if context.has_restarted.get()
+        && matches!(seen, Err(Error::Mistake(_) | Error::Unexpected(_)))
+        && let Err(refusal) = producer.end(Commit)
+        && ENDED.iter().chain(FENCED).any(|&it| refusal.is(it))
+    {
+        return Err(Error::OtherMistake(refusal.to_string(), ENDED_BY_RESTART));
+    }
+    seen
+}
+
+fn require_oldest_versions(context: &Context) -> Result {
+    let mut log = Log::new(context)?;
+    let new = || Producer::new(context, 1, Producer::DEFAULT_TIMEOUT);
+    commit(&mut new()?, &mut log, "newest")?;
+    require_committed(&mut log, "newest").map_err(Error::in_set_up)?;
+    context.in_oldest_versions(|| commit(&mut new()?, &mut log, "oldest")).blamed()?;
+    require_committed(&mut log, "newest oldest")?;
+    require_in_oldest_too(context, || {
+        let mut producer = new()?;
+        let group = stage_first(&mut log, &mut producer)?;
+        producer.end(Commit)?;
+        context.until("no committed offset", || Ok(group.offset(&log.partition.topic)? == 1))
+    })
 }
 
 fn series(log: &mut Log<'_>, producer: &mut Producer<'_>) -> Result {
@@ -359,6 +421,14 @@ fn interleave(log: &mut Log<'_>, first: &mut Producer<'_>) -> Result {
 }
 
 fn require_isolation(log: &mut Log<'_>, producer: &mut Producer<'_>, (): ()) -> Result {
+    let seen = require_hidden(log);
+    unless_ended_by_restart(log.context(), producer, seen)?;
+    producer.end(Commit)?;
+    require_committed(log, "c1 c2 c3 plain0 open plain1")
+}
+
+/// What `interleave` has aborted or left open must show only with `read_uncommitted`.
+fn require_hidden(log: &mut Log<'_>) -> Result {
     let all = log.read()?;
     all.require_values("c1 aborted1 c2 aborted2 aborted3 c3 plain0 open plain1".split(' '))?;
     let Stored(all) = all;
@@ -366,22 +436,21 @@ fn require_isolation(log: &mut Log<'_>, producer: &mut Producer<'_>, (): ()) -> 
     for from in all.iter().map(|it| it.offset).filter(|&it| it < open.offset) {
         let due = all.iter().filter(|it| (from..open.offset).contains(&it.offset));
         let due = due.map(|it| &*it.value).filter(|it| !it.starts_with("aborted"));
-        log.read_until(from, true, &stable.value)?.written().require_values(due)?;
+        log.read_until(from, ReadCommitted, &stable.value)?.written().require_values(due)?;
     }
-    let fetch = Fetch { is_read_committed: true, ..Fetch::of([(&log.partition, open.offset)]) };
+    let fetch = Fetch::of([(&log.partition, open.offset)]).at(ReadCommitted);
     let fetched = log.context().retry(|| log.connect()?.fetch(&fetch)?.successful())?;
     require(fetched.records(&log.partition).is_empty(), "the open transaction's record")?;
     let reported = fetched.part(&log.partition).map_or(-1, |it| it.last_stable_offset);
-    for (api, last) in [("Fetch", reported), ("ListOffsets", log.list_offset(Fetch::LATEST, true)?)]
+    for (api, last) in
+        [("Fetch", reported), ("ListOffsets", log.list_offset(Fetch::LATEST, ReadCommitted)?)]
     {
         let came = format!("the last stable offset {last} from {api}, in place of {}", open.offset);
         // A marker may lie between the two records.
         require(stable.offset < last && last <= open.offset, came)?;
     }
-    let end = log.list_offset(Fetch::LATEST, false)?;
-    require(end > behind.offset, format!("the end {end} from ListOffsets with read_uncommitted"))?;
-    producer.end(Commit)?;
-    require_committed(log, "c1 c2 c3 plain0 open plain1")
+    let end = log.list_offset(Fetch::LATEST, ReadUncommitted)?;
+    require(end > behind.offset, format!("the end {end} from ListOffsets with read_uncommitted"))
 }
 
 fn require_fencing(log: &mut Log<'_>, former: &mut Producer<'_>, _: Instant) -> Result {
@@ -397,18 +466,19 @@ fn require_fencing(log: &mut Log<'_>, former: &mut Producer<'_>, _: Instant) -> 
     successor.end(Commit)?;
     require_committed(log, "committed")?;
     // This comes last, since Kafka aborts an open transaction before it compares the epochs.
-    match former.init() {
-        Err(Error::Skipped(_)) => Ok(()),
-        result => require_error("InitProducerId", result, FENCED),
-    }
+    optional(require_error("InitProducerId", former.init(), FENCED))
 }
 
 fn require_wake_up(log: &mut Log<'_>, producer: &mut Producer<'_>) -> Result {
-    let fetch = Fetch { max_wait: LONG_WAIT, ..log.fetch_from_end().at(true) };
+    let fetch = Fetch { max_wait: LONG_WAIT, ..log.fetch_from_end().at(ReadCommitted) };
     let (mut connection, mut start) = (log.connect()?, Instant::now());
     let mut pending = connection.send_fetch(&fetch)?;
     connection.responds_within(ARRIVAL)?;
     open(log, producer)?;
+    // A slow response could come after the commit, and look right. This one is awaited before it.
+    let brief = Fetch { max_wait: ARRIVAL, ..fetch.clone() };
+    let fetched = log.context().retry(|| log.connect()?.fetch(&brief)?.successful())?;
+    require(fetched.records(&log.partition).is_empty(), "the open transaction's record")?;
     let mut has_waited = !connection.responds_within(ARRIVAL)?;
     // The batch may end the wait, if the response is empty.
     if !has_waited {
@@ -437,9 +507,10 @@ fn require_timeouts(context: &Context) -> Result {
     // A broker's timer may be a little early.
     let is_early = |start: Instant| start.elapsed() + Duration::from_secs(1) < SHORT_TIMEOUT;
     // All versions go on side by side, since the wait for one abort would hide that another is early.
-    while begun.iter().any(|it| is_early(it.2.0)) {
-        for (log, producer, (start, _)) in begun.iter_mut().filter(|it| is_early(it.2.0)) {
-            if let Err(Error::Unexpected(came)) = producer.produce(log, "open")
+    while begun.iter().any(|(.., (start, _))| is_early(*start)) {
+        for (log, producer, (start, _)) in &mut begun {
+            if is_early(*start)
+                && let Err(Error::Unexpected(came)) = producer.produce(log, "open")
                 && is_early(*start)
             {
                 return Err(in_version(
@@ -453,7 +524,13 @@ fn require_timeouts(context: &Context) -> Result {
     check_each(begun, |log, producer, (_, group)| {
         require_committed(log, "")?;
         group.map_or(Ok(()), |it| require_stable(&it, log, -1))?;
-        require_error("a commit", producer.end(Commit), ENDED)?;
+        // With its old epoch, the producer would begin another transaction, and then commit that.
+        let fenced = require_error("a further write", producer.write(log, "late"), ENDED)
+            .and_then(|()| require_error("a commit", producer.end(Commit), ENDED));
+        fenced.blamed().map_err(|error| match error {
+            Error::Mistake(came) => Error::OtherMistake(came, NOT_FENCED),
+            other => other,
+        })?;
         producer.successor().map(drop)
     })
 }
@@ -494,7 +571,9 @@ fn require_staging(log: &mut Log<'_>, producer: &mut Producer<'_>, group: Group<
             producer.write(log, "result")?;
             stage(producer, &group, &Committer::NO_MEMBER, log, staged)?;
         }
-        require(group.stable_offset(&topic)?.is_none(), "no error while an offset is staged")?;
+        let seen =
+            require(group.stable_offset(&topic)?.is_none(), "no error while an offset is staged");
+        unless_ended_by_restart(log.context(), producer, seen)?;
         require_offset(group.offset(&topic)?, before)?;
         producer.end(outcome)?;
         require_stable(&group, log, after)?;

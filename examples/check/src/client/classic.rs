@@ -12,7 +12,7 @@ use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
-    ApiKey, ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupId, HeartbeatRequest,
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupId, HeartbeatRequest,
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest, SyncGroupResponse,
 };
 use kafka_protocol::protocol::{Encodable, StrBytes};
@@ -48,8 +48,6 @@ pub(crate) struct State {
     pub(crate) preferred: Option<&'static str>,
     /// A broker's config may keep classic members out of a group of KIP-848.
     pub(crate) is_in_mixed_group: bool,
-    /// Whether to join in the broker's oldest version, and not its newest.
-    pub(crate) is_oldest: bool,
     /// Whether its polls succeed before `SyncGroup`, which leaves the rebalance unfinished.
     pub(crate) withholds_sync: bool,
     phase: Phase,
@@ -75,7 +73,6 @@ impl<'a> ClassicMember<'a> {
             rebalance_timeout: REBALANCE_TIMEOUT,
             preferred: None,
             is_in_mixed_group: false,
-            is_oldest: false,
             withholds_sync: false,
             phase: Phase::Unjoined,
             committer: Committer::NO_MEMBER,
@@ -118,6 +115,22 @@ impl<'a> ClassicMember<'a> {
             self.state.phase = Phase::Unjoined;
         }
         awaited?.map_or(Ok(()), |came| Err(Error::Retriable(came)))
+    }
+
+    /// Gives up its connection, as after a timeout of the client. The next poll joins again.
+    pub(crate) fn disconnect(&mut self) {
+        self.client.connection = None;
+        self.state.phase = Phase::Unjoined;
+    }
+
+    /// Polls until the member is stable, or a join has had no response for this time.
+    pub(crate) fn join_or_wait(&mut self, time: Duration) -> Result {
+        self.client.context.retry(|| {
+            match (self.poll(), &self.state.phase, &self.client.connection) {
+                (_, Phase::Joining(_), Some(it)) if !it.responds_within(time)? => Ok(()),
+                (polled, ..) => polled,
+            }
+        })
     }
 
     /// Sends a heartbeat, and never joins again.
@@ -165,8 +178,7 @@ impl State {
         let is_ready = || connection.responds_within(Duration::from_millis(20));
         let (api, code) = match &self.phase {
             Phase::Unjoined => {
-                let versions = connection.versions.common(ApiKey::JoinGroup, 0..=i16::MAX)?;
-                let version = if self.is_oldest { *versions.start() } else { *versions.end() };
+                let version = connection.any_version::<JoinGroupRequest>()?;
                 self.phase = Phase::Joining(connection.send(version, &self.join_request()?)?);
                 return self.step(connection);
             }
@@ -179,7 +191,8 @@ impl State {
             Phase::Joining(pending) => {
                 let response = connection.receive(pending)?;
                 if response.error_code == 0 && self.withholds_sync {
-                    self.committer.member_id = response.member_id;
+                    self.committer =
+                        Committer { member_id: response.member_id, epoch: response.generation_id };
                 } else if response.error_code == 0 {
                     self.sync(connection, response)?;
                     return self.step(connection);
@@ -203,7 +216,7 @@ impl State {
             .with_member_id(self.committer.member_id.clone())
             .with_generation_id(self.committer.epoch);
         self.last_heartbeat = Instant::now();
-        Ok(connection.call(connection.highest::<HeartbeatRequest>()?, &request)?.error_code)
+        Ok(connection.call(connection.any_version::<HeartbeatRequest>()?, &request)?.error_code)
     }
 
     fn react(&mut self, api: &str, error: Option<ResponseError>) -> Result<Obstacle> {
@@ -258,13 +271,13 @@ impl State {
             .with_protocol_type(Some(PROTOCOL_TYPE.into()))
             .with_protocol_name(joined.protocol_name)
             .with_assignments(assignments.collect::<Result<_>>()?);
-        let version = connection.highest::<SyncGroupRequest>()?;
+        let version = connection.any_version::<SyncGroupRequest>()?;
         self.phase = Phase::Syncing(connection.send(version, &request)?);
         Ok(())
     }
 
     fn leave(&self, connection: &mut Connection<'_>) -> Result {
-        let version = connection.highest::<LeaveGroupRequest>()?;
+        let version = connection.any_version::<LeaveGroupRequest>()?;
         let request = LeaveGroupRequest::default().with_group_id(self.group.clone());
         let member_id = self.committer.member_id.clone();
         let request = if version < 3 {

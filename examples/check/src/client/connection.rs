@@ -9,7 +9,7 @@ use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader,
 };
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Read, Write};
 use std::marker::PhantomData;
@@ -31,11 +31,7 @@ pub(crate) struct Versions(pub(super) ApiVersionsResponse);
 
 impl Versions {
     /// The versions in `wanted` that the broker has. Without any, the check is skipped.
-    pub(super) fn common(
-        &self,
-        key: ApiKey,
-        wanted: RangeInclusive<i16>,
-    ) -> Result<RangeInclusive<i16>> {
+    fn common(&self, key: ApiKey, wanted: RangeInclusive<i16>) -> Result<RangeInclusive<i16>> {
         let Some(listed) = self.0.api_keys.iter().find(|it| it.api_key == key as i16) else {
             return Err(Error::Skipped(format!("the broker has no {key:?}")));
         };
@@ -72,38 +68,67 @@ pub(crate) struct Connection<'a> {
 
 impl<'a> Connection<'a> {
     pub(crate) fn open(context: &'a Context, address: &str) -> Result<Self> {
-        let stream = connect(address, context.deadline())
-            .map_err(|error| Error::Retriable(format!("no connection to {address} ({error})")))?;
-        let mut connection =
-            Self { context, versions: Versions::default(), stream, correlation_id: 0 };
+        let mut connection = Self::without_versions(context, address)?;
         connection.versions = connection.negotiate()?;
         Ok(connection)
     }
 
+    fn without_versions(context: &'a Context, address: &str) -> Result<Self> {
+        let stream = connect(address, context.deadline())
+            .map_err(|error| Error::Retriable(format!("no connection to {address} ({error})")))?;
+        Ok(Self { context, versions: Versions::default(), stream, correlation_id: 0 })
+    }
+
     /// Asks for the versions, which also shows whether the connection still works.
     pub(crate) fn negotiate(&mut self) -> Result<Versions> {
-        let request = ApiVersionsRequest::default()
-            .with_client_software_name(CLIENT_ID.into())
-            .with_client_software_version(env!("CARGO_PKG_VERSION").into());
         // Version 3 is that of librdkafka. Later ones add nothing that a check needs.
-        let pending = self.send(3, &request)?;
-        let body = self.receive_body(&pending)?;
+        let pending = self.send(3, &versions_request())?;
+        self.versions_in(&pending)
+    }
+
+    /// Begins a connection as a client that is newer than the broker, whose newest version of
+    /// `ApiVersions` is `newest` (KIP-511). The body is that of Java's client 4.4.0 (KIP-1242).
+    pub(super) fn negotiate_as_newer(
+        context: &'a Context,
+        address: &str,
+        newest: i16,
+        (cluster_id, node_id): (Option<StrBytes>, i32),
+    ) -> Result {
+        const BODY_VERSION: i16 = 5;
+        let mut connection = Self::without_versions(context, address)?;
+        let request = versions_request().with_cluster_id(cluster_id).with_node_id(node_id);
+        let version = newest.saturating_add(1).max(BODY_VERSION);
+        let pending = connection.send_as(version, BODY_VERSION, &request)?;
+        connection.versions_in(&pending).map(drop)
+    }
+
+    /// Reads the response to `ApiVersions`, and asks again if the broker lacks that version.
+    fn versions_in(&mut self, pending: &Pending<ApiVersionsRequest>) -> Result<Versions> {
+        let body = self.receive_body(pending)?;
         let unsupported = ResponseError::UnsupportedVersion.code().to_be_bytes();
         let response: ApiVersionsResponse = if body.starts_with(&unsupported) {
             self.call(0, &ApiVersionsRequest::default())?
         } else {
-            decode(body, &pending)?
+            decode(body, pending)?
         };
         success("ApiVersions", response.error_code)?;
         Ok(Versions(response))
     }
 
-    /// The highest version in `wanted` that both sides have.
-    pub(super) fn version<R: Request>(&self, wanted: RangeInclusive<i16>) -> Result<i16> {
-        self.versions.highest(R::KEY, *wanted.start()..=R::VERSIONS.max.min(*wanted.end()))
+    /// Asks for the versions again, in a version that the broker has listed.
+    pub(crate) fn repeat_api_versions(&mut self) -> Result {
+        let response = self.call(self.any_version::<ApiVersionsRequest>()?, &versions_request())?;
+        success("ApiVersions", response.error_code)
     }
 
-    pub(super) fn highest<R: Request>(&self) -> Result<i16> {
+    /// A version in `wanted` that both sides have: the newest, unless the scenario wants the oldest.
+    pub(super) fn version<R: Request>(&self, wanted: RangeInclusive<i16>) -> Result<i16> {
+        let wanted = *wanted.start()..=R::VERSIONS.max.min(*wanted.end());
+        let (oldest, newest) = self.versions.common(R::KEY, wanted)?.into_inner();
+        Ok(if self.context.uses_oldest_versions() { oldest } else { newest })
+    }
+
+    pub(super) fn any_version<R: Request>(&self) -> Result<i16> {
         self.version::<R>(0..=i16::MAX)
     }
 
@@ -113,11 +138,21 @@ impl<'a> Connection<'a> {
     }
 
     pub(super) fn send<R: Request>(&mut self, version: i16, request: &R) -> Result<Pending<R>> {
+        self.send_as(version, version, request)
+    }
+
+    /// The header names the version `claimed`, whichever version the body has.
+    fn send_as<R: Request>(
+        &mut self,
+        claimed: i16,
+        version: i16,
+        request: &R,
+    ) -> Result<Pending<R>> {
         let key = R::KEY;
         self.correlation_id += 1;
         let header = RequestHeader::default()
             .with_request_api_key(key as i16)
-            .with_request_api_version(version)
+            .with_request_api_version(claimed)
             .with_correlation_id(self.correlation_id)
             .with_client_id(Some(CLIENT_ID.into()));
         let mut message = BytesMut::new();
@@ -193,6 +228,12 @@ impl<'a> Connection<'a> {
     }
 }
 
+fn versions_request() -> ApiVersionsRequest {
+    ApiVersionsRequest::default()
+        .with_client_software_name(CLIENT_ID.into())
+        .with_client_software_version(env!("CARGO_PKG_VERSION").into())
+}
+
 /// Tries each address of the name, and gives each a share of the time.
 fn connect(address: &str, deadline: Instant) -> io::Result<TcpStream> {
     let addresses = look_up(address, deadline)?;
@@ -233,7 +274,14 @@ fn closed(key: ApiKey) -> Error {
 }
 
 fn decode<R: Request>(mut body: Bytes, pending: &Pending<R>) -> Result<R::Response> {
-    R::Response::decode(&mut body, pending.version).map_err(|error| undecodable(pending, error))
+    let response = R::Response::decode(&mut body, pending.version);
+    let response = response.map_err(|error| undecodable(pending, error))?;
+    // Sarama and kafka-go reject such a response. Java's client and librdkafka ignore the rest, and
+    // so read wrong values if the stray bytes are not the last.
+    if !body.is_empty() {
+        return Err(undecodable(pending, format!("it has leftover bytes ({})", body.len())));
+    }
+    Ok(response)
 }
 
 fn undecodable<R: Request>(pending: &Pending<R>, problem: impl Display) -> Error {

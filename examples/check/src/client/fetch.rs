@@ -9,7 +9,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, Forgot
 use kafka_protocol::messages::fetch_response::AbortedTransaction;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
-use kafka_protocol::messages::{ApiKey, FetchRequest, ListOffsetsRequest};
+use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
 use kafka_protocol::records::{self, Compression, RecordBatchDecoder, TimestampType};
 use std::cell::Cell;
 use std::io::Read;
@@ -28,6 +28,12 @@ const ABORT_KEY: [u8; 4] = [0; 4];
 /// knows `INCONSISTENT_TOPIC_ID` (103), but Kafka sends it.
 const RETRIED: [i16; 9] = [3, 6, 9, 56, 74, 75, 78, 100, 103];
 
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum IsolationLevel {
+    ReadUncommitted = 0,
+    ReadCommitted = 1,
+}
+
 #[derive(Clone)]
 pub(crate) struct Fetch {
     /// Each partition with its fetch offset.
@@ -36,11 +42,9 @@ pub(crate) struct Fetch {
     pub(crate) max_wait: Duration,
     pub(crate) max_bytes: i32,
     pub(crate) partition_max_bytes: i32,
-    pub(crate) is_read_committed: bool,
+    pub(crate) level: IsolationLevel,
     /// The epoch of the leader according to `Metadata`, or -1.
     pub(crate) leader_epoch: i32,
-    /// Whether to use the broker's oldest version, and not its newest.
-    pub(crate) is_oldest: bool,
 }
 
 impl Default for Fetch {
@@ -51,9 +55,8 @@ impl Default for Fetch {
             max_wait: Duration::from_millis(500),
             max_bytes: 50 << 20,
             partition_max_bytes: 1 << 20,
-            is_read_committed: false,
+            level: IsolationLevel::ReadUncommitted,
             leader_epoch: -1,
-            is_oldest: false,
         }
     }
 }
@@ -68,8 +71,8 @@ impl Fetch {
     }
 
     /// This fetch at an isolation level.
-    pub(crate) fn at(&self, is_read_committed: bool) -> Self {
-        Self { is_read_committed, ..self.clone() }
+    pub(crate) fn at(&self, level: IsolationLevel) -> Self {
+        Self { level, ..self.clone() }
     }
 
     /// The limits are below the size of [`Log::append_large`].
@@ -105,7 +108,7 @@ impl Fetch {
             .with_max_wait_ms(self.max_wait.as_millis().try_into().unwrap_or(i32::MAX))
             .with_min_bytes(1)
             .with_max_bytes(self.max_bytes)
-            .with_isolation_level(self.is_read_committed.into())
+            .with_isolation_level(self.level as i8)
             .with_session_id(session_id)
             .with_session_epoch(session_epoch)
             .with_topics(topics)
@@ -146,7 +149,7 @@ pub(crate) struct Part {
 
 impl Part {
     /// Fails if clients cannot use its markers, or its list of aborted transactions, at this level.
-    pub(super) fn require_usable(&self, is_read_committed: bool) -> Result {
+    pub(super) fn require_usable(&self, level: IsolationLevel) -> Result {
         let has_list = !self.aborted_transactions.is_empty();
         let mut keys = self.control_records.iter().flat_map(|it| &it.control_key);
         let ends_in_abort = |record: &Record| {
@@ -154,7 +157,7 @@ impl Part {
             let end = later.find(|it| record.transaction == Some(it.fields.producer_id));
             end.is_some_and(|it| it.control_key.as_deref() == Some(&ABORT_KEY))
         };
-        if !is_read_committed {
+        if level == IsolationLevel::ReadUncommitted {
             // librdkafka logs an error for it, or cannot parse the response.
             return require(!has_list, "a list of aborted transactions with read_uncommitted");
         }
@@ -231,8 +234,7 @@ impl Connection<'_> {
     }
 
     pub(crate) fn send_fetch(&mut self, fetch: &Fetch) -> Result<Pending<FetchRequest>> {
-        let (oldest, newest) = self.versions.common(ApiKey::Fetch, fetch.versions())?.into_inner();
-        self.send(if fetch.is_oldest { oldest } else { newest }, &fetch.request(0, FINAL_EPOCH))
+        self.send(self.version::<FetchRequest>(fetch.versions())?, &fetch.request(0, FINAL_EPOCH))
     }
 
     /// The response may only have partitions that the request, or its session, has listed.
@@ -288,10 +290,10 @@ impl Connection<'_> {
             });
             ListOffsetsTopic::default().with_partitions(partitions.collect()).with_name(topic.topic)
         });
-        let version = self.highest::<ListOffsetsRequest>()?;
+        let version = self.any_version::<ListOffsetsRequest>()?;
         let request = ListOffsetsRequest::default()
             .with_replica_id((-1).into())
-            .with_isolation_level((times.is_read_committed && version >= 2).into())
+            .with_isolation_level(if version >= 2 { times.level as i8 } else { 0 })
             .with_timeout_ms(TIMEOUT_MS)
             .with_topics(topics.collect());
         let topics = self.call(version, &request)?.topics;

@@ -238,7 +238,7 @@ impl<'a> Group<'a> {
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         Client::new(self.context, Target::Controller).retry(|connection| {
             let api = "IncrementalAlterConfigs";
-            let version = connection.highest::<IncrementalAlterConfigsRequest>()?;
+            let version = connection.any_version::<IncrementalAlterConfigsRequest>()?;
             let mut entries = connection.call(version, &request)?.responses;
             entries
                 .retain(|it| it.resource_type == GROUP_RESOURCE && it.resource_name == *self.name);
@@ -269,7 +269,8 @@ pub(super) fn delete(context: &Context, name: &str) -> Result {
     let group = Group { context, name: name.to_owned() };
     group.client().attempt(|connection| {
         let request = DeleteGroupsRequest::default().with_groups_names(vec![group.id()]);
-        let response = connection.call(connection.highest::<DeleteGroupsRequest>()?, &request)?;
+        let response =
+            connection.call(connection.any_version::<DeleteGroupsRequest>()?, &request)?;
         match entry("DeleteGroups", response.results.iter().find(|it| it.group_id.0 == *name))?
             .error_code
         {

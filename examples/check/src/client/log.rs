@@ -1,5 +1,6 @@
 //! A partition that a check writes to, and what it has stored.
 
+use super::fetch::IsolationLevel::{self, ReadCommitted, ReadUncommitted};
 use super::fetch::Record;
 use super::produce::PLAIN_VALUE;
 use super::{Batch, Client, Connection, Fetch, Partition, TIMEOUT_MS, Target, Topic, topic_name};
@@ -155,45 +156,45 @@ impl<'a> Log<'a> {
 
     /// Reads all that checks have written. A record of its own shows where that ends.
     pub(crate) fn read(&mut self) -> Result<Stored> {
-        self.read_at_level(false)
+        self.read_at_level(ReadUncommitted)
     }
 
     /// With `read_committed`, this waits until no transaction is open.
-    pub(crate) fn read_at_level(&mut self, is_read_committed: bool) -> Result<Stored> {
-        Ok(self.read_whole(is_read_committed)?.written())
+    pub(crate) fn read_at_level(&mut self, level: IsolationLevel) -> Result<Stored> {
+        Ok(self.read_whole(level)?.written())
     }
 
-    pub(crate) fn read_whole(&mut self, is_read_committed: bool) -> Result<Whole> {
+    pub(crate) fn read_whole(&mut self, level: IsolationLevel) -> Result<Whole> {
         let last = format!("{OWN_VALUE}-{}", self.context().new_name());
         self.store(&Batch::new(vec![last.clone()], None))?;
-        self.read_until(self.start, is_read_committed, &last)
+        self.read_until(self.start, level, &last)
     }
 
     /// Reads what an application gets from this offset on, until a response has the value `last`.
     pub(crate) fn read_until(
         &mut self,
         mut offset: i64,
-        is_read_committed: bool,
+        level: IsolationLevel,
         last: &str,
     ) -> Result<Whole> {
         let (mut records, mut has_control) = (Vec::<Record>::new(), false);
         let mut responses = 0;
         self.context().until("no end of the partition's records", || {
             loop {
-                let mut fetch =
-                    Fetch { is_read_committed, ..Fetch::of([(&self.partition, offset)]) };
-                if is_read_committed {
+                let mut fetch = Fetch::of([(&self.partition, offset)]).at(level);
+                if level == ReadCommitted {
                     // Some responses then end inside a transaction.
                     fetch.partition_max_bytes = 1 << 10;
                 }
                 let fetched = self.client.retry(|it| it.fetch(&fetch)?.successful())?;
                 let Some(part) = fetched.part(&self.partition) else { return Ok(false) };
-                part.require_usable(is_read_committed).map_err(Error::in_set_up)?;
+                part.require_usable(level).map_err(Error::in_set_up)?;
                 has_control |= !part.control_records.is_empty();
                 // A response begins with a whole batch, which may have earlier records.
                 let new = part.records.iter().filter(|it| it.offset >= offset);
-                records
-                    .extend(new.filter(|it| !(is_read_committed && part.is_aborted(it))).cloned());
+                records.extend(
+                    new.filter(|it| !(level == ReadCommitted && part.is_aborted(it))).cloned(),
+                );
                 let all = part.records.iter().chain(&part.control_records);
                 let next = all.map(|it| it.offset.saturating_add(1)).fold(offset, i64::max);
                 responses += usize::from(next > offset);
@@ -213,8 +214,8 @@ impl<'a> Log<'a> {
     }
 
     /// The offset that `ListOffsets` gives for this time, or for one of the log's ends.
-    pub(crate) fn list_offset(&self, time: i64, is_read_committed: bool) -> Result<i64> {
-        let times = Fetch { is_read_committed, ..Fetch::of([(&self.partition, time)]) };
+    pub(crate) fn list_offset(&self, time: i64, level: IsolationLevel) -> Result<i64> {
+        let times = Fetch::of([(&self.partition, time)]).at(level);
         let found = self.context().retry(|| self.connect()?.list_offsets(&times))?;
         Ok(entry("ListOffsets", found)?.offset)
     }
@@ -231,7 +232,7 @@ impl<'a> Log<'a> {
             DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
         self.start = self.end;
         self.client.retry(|connection| {
-            let version = connection.highest::<DeleteRecordsRequest>()?;
+            let version = connection.any_version::<DeleteRecordsRequest>()?;
             let topics = connection.call(version, &request)?.topics.into_iter();
             let named = topics.filter(|it| it.name.0 == *self.partition.topic.name);
             let mut entries = named.flat_map(|it| it.partitions);

@@ -14,7 +14,7 @@ mod transaction;
 pub(crate) use classic::ClassicMember;
 pub(crate) use connection::{Connection, Versions};
 pub(crate) use consumer::{ConsumerMember, Subscription};
-pub(crate) use fetch::{Fetch, Fetched, Session};
+pub(crate) use fetch::{Fetch, Fetched, IsolationLevel, Session};
 pub(crate) use group::{Committer, Group};
 pub(crate) use log::{Log, Stored};
 pub(crate) use produce::{Batch, Flaw, Produced, Producer};
@@ -22,10 +22,10 @@ pub(crate) use topics::{Partition, Topic};
 pub(crate) use transaction::{Outcome, TransactionalProducer};
 
 use crate::context::{Context, Resource};
-use crate::error::{Error, Result, entry, success};
+use crate::error::{Blame, Error, Result, entry, success};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
-    BrokerId, FindCoordinatorRequest, MetadataRequest, MetadataResponse, TopicName,
+    ApiKey, BrokerId, FindCoordinatorRequest, MetadataRequest, MetadataResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -105,13 +105,31 @@ impl<'a> Client<'a> {
 
 /// The addresses of all brokers.
 pub(crate) fn brokers(context: &Context) -> Result<Vec<String>> {
+    Ok(cluster(context)?.brokers.iter().map(|it| address(&it.host, it.port)).collect())
+}
+
+fn cluster(context: &Context) -> Result<MetadataResponse> {
     Client::new(context, Target::Bootstrap).retry(|connection| {
-        let brokers = metadata(connection, None, false)?.brokers;
-        if brokers.is_empty() {
+        let cluster = metadata(connection, None, false)?;
+        if cluster.brokers.is_empty() {
             return Err(Error::Retriable("a response to Metadata without any broker".into()));
         }
-        Ok(brokers.iter().map(|it| address(&it.host, it.port)).collect())
+        Ok(cluster)
     })
+}
+
+/// Fails the check unless a client that is newer than the broker learns its versions.
+pub(crate) fn require_newer_client(context: &Context) -> Result {
+    let MetadataResponse { brokers, cluster_id, .. } = cluster(context)?;
+    let broker = entry("Metadata", brokers)?;
+    let address = address(&broker.host, broker.port);
+    let versions = context.retry(|| Connection::open(context, &address))?.versions;
+    let listed = versions.0.api_keys.iter().find(|it| it.api_key == ApiKey::ApiVersions as i16);
+    let newest = listed.map_or(0, |it| it.max_version);
+    // A client sends both ids, or neither.
+    let node_id = if cluster_id.is_some() { broker.node_id.0 } else { -1 };
+    let ids = || (cluster_id.clone(), node_id);
+    context.retry(|| Connection::negotiate_as_newer(context, &address, newest, ids())).blamed()
 }
 
 /// Makes one attempt to remove each resource. Returns the first error that a retry may end, or
@@ -137,7 +155,7 @@ fn metadata(
     creates: bool,
 ) -> Result<MetadataResponse> {
     // In version 0 an empty list asks for all topics.
-    let version = connection.version::<MetadataRequest>(1..=i16::MAX)?;
+    let version = connection.version::<MetadataRequest>(topic.is_none().into()..=i16::MAX)?;
     let topics = topic.map(|it| MetadataRequestTopic::default().with_name(Some(topic_name(it))));
     let request = MetadataRequest::default()
         .with_topics(Some(topics.into_iter().collect()))

@@ -201,8 +201,11 @@ pub(crate) enum Produced {
     },
     /// `DUPLICATE_SEQUENCE_NUMBER`, which clients take for a success without an offset.
     Duplicate,
-    /// The error, and the broker's explanation.
-    Refused(ResponseError, String),
+    Refused {
+        error: ResponseError,
+        explanation: String,
+        log_start_offset: i64,
+    },
     Closed,
 }
 
@@ -215,7 +218,11 @@ impl Produced {
                 log_start_offset: entry.log_start_offset,
             },
             Some(DuplicateSequenceNumber) => Self::Duplicate,
-            Some(error) => Self::Refused(error, explanation(entry.error_message.as_deref())),
+            Some(error) => Self::Refused {
+                error,
+                explanation: explanation(entry.error_message.as_deref()),
+                log_start_offset: entry.log_start_offset,
+            },
         }
     }
 
@@ -236,7 +243,9 @@ impl Produced {
         match self {
             Self::Acknowledged { offset, .. } => Ok(*offset),
             Self::Duplicate => Ok(-1),
-            Self::Refused(error, why) => Err(of_response(&format!("{request}{why}"), *error)),
+            Self::Refused { error, explanation, .. } => {
+                Err(of_response(&format!("{request}{explanation}"), *error))
+            }
             Self::Closed => Err(Error::Retriable(format!("{self} after {request}"))),
         }
     }
@@ -247,7 +256,9 @@ impl Display for Produced {
         match self {
             Self::Acknowledged { offset, .. } => write!(formatter, "success at offset {offset}"),
             Self::Duplicate => formatter.write_str(&name_of(DuplicateSequenceNumber)),
-            Self::Refused(error, why) => write!(formatter, "{}{why}", name_of(*error)),
+            Self::Refused { error, explanation, .. } => {
+                write!(formatter, "{}{explanation}", name_of(*error))
+            }
             Self::Closed => formatter.write_str("a closed connection"),
         }
     }
@@ -266,7 +277,7 @@ impl Connection<'_> {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(None)
             .with_transaction_timeout_ms(i32::MAX);
-        self.send(self.highest::<InitProducerIdRequest>()?, &request)
+        self.send(self.any_version::<InitProducerIdRequest>()?, &request)
     }
 
     pub(crate) fn id_and_epoch(

@@ -5,7 +5,7 @@ use super::{
     explanation, metadata, topic_name,
 };
 use crate::context::{Context, Event, Resource};
-use crate::error::{Error, Result, entry, success};
+use crate::error::{Error, Result, entry, of_response, success};
 use kafka_protocol::ResponseError::{TopicAlreadyExists, UnknownTopicOrPartition};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -90,11 +90,21 @@ impl Topic {
         // An older version creates the topic again, and has no id that would show the deletion.
         client.retry(|it| it.version::<MetadataRequest>(FIRST_WITHOUT_CREATION..=i16::MAX))?;
         self.delete(context)?;
+        let unused = Self::missing(context).name;
         context.until("the deleted topic in the response to Metadata", || {
             let response = client.retry(|it| metadata(it, Some(&self.name), false))?;
-            // Some brokers create the topic again in any version.
-            Ok(listed(&response, &self.name).is_err_and(|it| matches!(it, Error::Retriable(_)))
-                || response.topics.iter().all(|it| it.topic_id != self.id))
+            // Some brokers create the topic again in any version. Only a new id shows that.
+            if listed(&response, &self.name).is_err_and(|it| matches!(it, Error::Retriable(_)))
+                || response.topics.iter().all(|it| it.topic_id != self.id)
+            {
+                return Ok(true);
+            }
+            if listed(&client.retry(|it| metadata(it, Some(&unused), false))?, &unused).is_ok() {
+                let reason = "the broker's Metadata creates a topic despite \
+                    allow_auto_topic_creation=false, so no deletion shows";
+                return Err(Error::Skipped(reason.into()));
+            }
+            Ok(false)
         })
     }
 
@@ -114,7 +124,7 @@ impl Topic {
         let request =
             CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
         Client::new(context, Target::Controller).retry(|connection| {
-            let version = connection.highest::<CreatePartitionsRequest>()?;
+            let version = connection.any_version::<CreatePartitionsRequest>()?;
             let response = connection.call(version, &request)?;
             let named = response.results.iter().find(|it| it.name.0 == *self.name);
             success("CreatePartitions", entry("CreatePartitions", named)?.error_code)
@@ -193,13 +203,18 @@ fn create(context: &Context, name: &str, partitions: i32) -> Result<(Topic, Lead
     let request =
         CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
     let created = Client::new(context, Target::Controller).retry(|connection| {
-        let response = connection.call(connection.highest::<CreateTopicsRequest>()?, &request)?;
+        let response =
+            connection.call(connection.any_version::<CreateTopicsRequest>()?, &request)?;
         let created = entry("CreateTopics", response.topics.iter().find(|it| it.name.0 == *name))?;
         let api = format!("CreateTopics{}", explanation(created.error_message.as_deref()));
-        match created.error_code {
-            // An earlier attempt has created it.
-            code if code == TopicAlreadyExists.code() => Ok(()),
-            code => success(&api, code),
+        if created.error_code != TopicAlreadyExists.code() {
+            return success(&api, created.error_code);
+        }
+        // Either an earlier attempt has created it, or a deleted topic still holds its name.
+        let refusal = of_response(&api, TopicAlreadyExists);
+        match listed(&metadata(connection, Some(name), false)?, name) {
+            Err(Error::Retriable(came)) => Err(Error::Retriable(format!("{refusal}, and {came}"))),
+            found => found.map(drop),
         }
     });
     match created {
@@ -238,7 +253,7 @@ fn leaders(response: &MetadataResponse, topic: &MetadataResponseTopic) -> Result
 /// Makes one attempt. A topic that is missing counts as deleted.
 pub(super) fn delete(context: &Context, name: &str) -> Result {
     Client::new(context, Target::Controller).attempt(|connection| {
-        let version = connection.highest::<DeleteTopicsRequest>()?;
+        let version = connection.any_version::<DeleteTopicsRequest>()?;
         let request = DeleteTopicsRequest::default().with_timeout_ms(TIMEOUT_MS);
         let request = if version < 6 {
             request.with_topic_names(vec![topic_name(name)])

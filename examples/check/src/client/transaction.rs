@@ -1,19 +1,19 @@
 //! A transactional producer.
 
 use super::{
-    Batch, Client, Committer, Connection, Group, Log, Partition, Producer, Target,
-    other_partitions, text, topic_name,
+    Batch, Client, Committer, Connection, Group, Log, Partition, Producer, Target, address_of,
+    coordinator, metadata, other_partitions, text, topic_name,
 };
 use crate::context::Context;
-use crate::error::{Error, Result, success};
+use crate::error::{Blame, Error, Result, success};
 use kafka_protocol::ResponseError::{InvalidTransactionTimeout, OperationNotAttempted};
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{
-    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest,
-    TransactionalId, TxnOffsetCommitRequest,
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, BrokerId, EndTxnRequest,
+    InitProducerIdRequest, TransactionalId, TxnOffsetCommitRequest,
 };
 use std::collections::HashMap;
 use std::time::Duration;
@@ -45,6 +45,17 @@ impl<'a> TransactionalProducer<'a> {
         let feature = listed.finalized_features.iter().find(|it| it.name == *"transaction.version");
         let feature = feature.filter(|_| listed.finalized_features_epoch >= 0);
         Ok(feature.map_or(1, |it| it.max_version_level.clamp(1, 2)))
+    }
+
+    /// librdkafka finds a transaction coordinator only by its id, among the brokers of `Metadata`.
+    pub(crate) fn require_listed_coordinator(context: &Context) -> Result {
+        let (mut client, id) = (Client::new(context, Target::Bootstrap), context.new_name());
+        let mut find =
+            || client.retry(|it| Ok((coordinator(it, 1, &id)?.0, metadata(it, None, false)?)));
+        // A failure of these requests is another fault.
+        let BrokerId(first) = find()?.0;
+        let is_listed = || find().map(|(node, cluster)| address_of(&cluster, node).is_some());
+        context.until(&format!("the node id {first}, which Metadata lacks"), is_listed).blamed()
     }
 
     /// Starts a producer with a new transactional id.
@@ -157,7 +168,7 @@ impl<'a> TransactionalProducer<'a> {
             .with_producer_epoch(self.producer.epoch)
             .with_group_id(group.id());
         self.coordinator.retry(|it| {
-            let response = it.call(it.highest::<AddOffsetsToTxnRequest>()?, &request)?;
+            let response = it.call(it.any_version::<AddOffsetsToTxnRequest>()?, &request)?;
             success("AddOffsetsToTxn", response.error_code)
         })
     }

@@ -41,7 +41,9 @@ fn a_wrong_call_ends_with_2_before_any_request() {
 pub(crate) fn a_peer_that_is_no_broker_ends_the_run_with_2() {
     // An `ApiVersions` that claims four billion entries.
     let false_count = b"\0\0\0\x0b\0\0\0\x01\0\0\xff\xff\xff\xff\x0f";
-    let peers: [(&[u8], bool, &str); 6] = [
+    let peers: [(&[u8], bool, &str); 7] = [
+        // An alert of TLS.
+        (b"\x15\x03\x03\0\x02\x02\x50", false, "needs a listener without TLS"),
         (b"", true, "a closed connection in place of the response to ApiVersions"),
         (b"\0\0\0\x09\0\0", true, "a closed connection"),
         (b"HTTP/1.1 400 Bad Request\r\n", false, "\"HTTP\" announces 1213486160 bytes"),
@@ -66,6 +68,15 @@ pub(crate) fn a_peer_that_is_no_broker_ends_the_run_with_2() {
         assert!(run.status == Some(2) && run.errors.contains(message), "{run:#?}");
         peer.join().unwrap();
     });
+}
+
+#[test]
+fn a_silent_peer_and_a_short_timeout_give_a_whole_sentence() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    let run = Run::of(&[&address, "--timeout=1"]);
+    let start = format!("error: no broker at {address}: the run had no time left, so raise");
+    assert!(run.status == Some(2) && run.errors.starts_with(&start), "{run:#?}");
 }
 
 fn only_line(hook: Hook, check: &str) -> String {
@@ -101,14 +112,25 @@ fn a_failed_set_up_blames_no_step() {
     );
 }
 
-pub(crate) fn a_broker_that_stops_gets_no_step_blamed_and_ends_the_run() {
+fn stops_at_commit() -> Hook {
     let has_stopped = AtomicBool::new(false);
-    let stops = Hook::on_frames(None, move |call, frame| {
+    Hook::on_frames(None, move |call, frame| {
         let is_commit = frame[..2] == (ApiKey::OffsetCommit as i16).to_be_bytes();
         let has_stopped = has_stopped.fetch_or(is_commit, Ordering::SeqCst) || is_commit;
         if has_stopped { None } else { call.forward_frame(&frame) }
-    });
-    let proxy = Proxy::start([stops]);
+    })
+}
+
+pub(crate) fn a_broker_that_stops_gets_each_running_check_named() {
+    let proxy = Proxy::start([stops_at_commit()]);
+    // The first of these sends no commit, and takes ten seconds.
+    let run = Run::of(&[&proxy.address, "--only=group-busy-member", "--only=group-commit"]);
+    assert_eq!(run.names("FAIL"), ["group-busy-member"], "{run:#?}");
+    assert!(run.output.contains("with --only: group-busy-member, group-commit.\n"), "{run:#?}");
+}
+
+pub(crate) fn a_broker_that_stops_gets_no_step_blamed_and_ends_the_run() {
+    let proxy = Proxy::start([stops_at_commit()]);
     let run = Run::of(&[&proxy.address, "--only=group-commit", "--only=group-recreated"]);
     assert_eq!(
         run.output,

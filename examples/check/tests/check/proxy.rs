@@ -43,6 +43,10 @@ impl Hook {
     ) -> Self {
         let hook = Self::on_frames(Some(R::KEY), move |call, mut frame| {
             let version = call.version;
+            // A client sends `ApiVersions` before it knows the versions.
+            if R::KEY == ApiVersionsRequest::KEY && version > R::VERSIONS.max {
+                return call.forward_frame(&frame);
+            }
             let header = RequestHeader::decode(&mut frame, R::header_version(version)).unwrap();
             let response = handler(call, R::decode(&mut frame, version).unwrap())?;
             let header = ResponseHeader::default().with_correlation_id(header.correlation_id);
@@ -72,7 +76,7 @@ impl Hook {
 
     /// Handles a request of its API, and forwards any other.
     pub(crate) fn serve(&self, call: &mut Call<'_>, frame: Bytes) -> Option<Bytes> {
-        if self.key == Some((&frame[..2]).get_i16()) {
+        if self.key.is_none_or(|it| it == (&frame[..2]).get_i16()) {
             (self.handler)(call, frame)
         } else {
             call.forward_frame(&frame)

@@ -125,7 +125,7 @@ fn a_run_prints_its_names_before_it_creates_any() {
     assert!(child.wait().unwrap().success());
 }
 
-/// Runs with `--junit`. Returns each element of the report with its attributes.
+/// Runs with `--junit`. Returns each element of the report with its attributes, apart from times.
 fn with_junit(address: &str, arguments: &[&str]) -> (Run, Vec<String>) {
     let name = format!("junit-{}-{}.xml", process::id(), address.rsplit(':').next().unwrap());
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
@@ -139,9 +139,18 @@ fn with_junit(address: &str, arguments: &[&str]) -> (Run, Vec<String>) {
         match reader.read_event().unwrap() {
             Event::Start(element) | Event::Empty(element) => {
                 let mut words = vec![String::from_utf8(element.name().0.to_vec()).unwrap()];
+                let mut time = None;
                 for attribute in element.attributes().map(Result::unwrap) {
-                    words.push(attribute.normalized_value(XmlVersion::Explicit1_0).unwrap().into());
+                    let value = attribute.normalized_value(XmlVersion::Explicit1_0).unwrap();
+                    match attribute.key.0 {
+                        b"time" => time = Some(value.parse::<f64>().unwrap()),
+                        _ => words.push(value.into()),
+                    }
                 }
+                assert_eq!(time.is_some(), words[0].starts_with("test"), "{text}");
+                // That check waits for 30 seconds.
+                let is_slow = words.last().unwrap() == "producer-gap";
+                assert!(!is_slow || time > Some(25.0), "{text}");
                 elements.push(words.join(" "));
             }
             Event::Eof => return (run, elements),

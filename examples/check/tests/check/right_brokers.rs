@@ -5,23 +5,25 @@ use crate::{Run, side_by_side};
 use flate2::read::GzDecoder;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::bytes::{Bytes, BytesMut};
+use kafka_coordination::wire::kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_coordination::wire::kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_coordination::wire::kafka_protocol::messages::{
-    ApiKey, ApiVersionsRequest, CreateTopicsRequest, DeleteGroupsRequest, DeleteTopicsRequest,
-    FetchRequest, MetadataRequest, ProduceRequest, TopicName,
+    AddOffsetsToTxnRequest, ApiKey, ApiVersionsRequest, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteGroupsRequest, DeleteTopicsRequest, FetchRequest, JoinGroupRequest, ListOffsetsRequest,
+    MetadataRequest, ProduceRequest, SyncGroupRequest, TopicName, TxnOffsetCommitRequest,
 };
 use kafka_coordination::wire::kafka_protocol::records::{
     Compression, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions,
 };
 use std::collections::{BTreeSet, HashSet};
 use std::io::Read;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
 /// Lists only the APIs to which `newest` gives a version, up to that one.
-fn with_versions(newest: fn(ApiKey, i16, i16) -> Option<i16>) -> Hook {
+pub(crate) fn with_versions(newest: fn(ApiKey, i16, i16) -> Option<i16>) -> Hook {
     Hook::after(move |_, _: &ApiVersionsRequest, response| {
         response.api_keys.retain_mut(|it| {
             let key = ApiKey::try_from(it.api_key).ok();
@@ -139,12 +141,82 @@ fn describes_all_topics() -> Hook {
     })
 }
 
+/// Refuses the first attempts to create a topic again, as Kafka 2.8 does while a deletion runs.
+fn frees_names_late() -> Hook {
+    let attempts = Mutex::new(Vec::new());
+    Hook::on(move |call, request: CreateTopicsRequest| {
+        let name = &request.topics[0].name;
+        let mut attempts = attempts.lock().unwrap();
+        attempts.push(name.clone());
+        if !(2..5).contains(&attempts.iter().filter(|it| *it == name).count()) {
+            return call.forward(&request);
+        }
+        let refusal = CreatableTopicResult::default().with_name(name.clone());
+        let topics = vec![refusal.with_error_code(ErrorCode::TopicAlreadyExists.code())];
+        Some(CreateTopicsResponse::default().with_topics(topics))
+    })
+}
+
+/// Its leader epoch is always 0, and it ignores that of a request.
+fn has_one_leader_epoch() -> Hook {
+    let fetches = Hook::on(|call, mut request: FetchRequest| {
+        request.topics[0].partitions[0].current_leader_epoch = -1;
+        let mut response = call.forward(&request)?;
+        let records = response.responses[0].partitions[0].records.as_mut().unwrap();
+        // The epoch of the first batch follows its offset and its length.
+        *records = [&records[..12], &[0; 4], &records[16..]].concat().into();
+        Some(response)
+    });
+    let lists = Hook::on(|call, mut request: ListOffsetsRequest| {
+        request.topics[0].partitions[0].current_leader_epoch = -1;
+        let mut response = call.forward(&request)?;
+        response.topics[0].partitions[0].leader_epoch = 0;
+        Some(response)
+    });
+    let describes = Hook::after(|_, _: &MetadataRequest, response| {
+        let partitions = response.topics.iter_mut().flat_map(|it| &mut it.partitions);
+        partitions.for_each(|it| it.leader_epoch = 0);
+    });
+    // The proxy decodes no later version.
+    let limit =
+        with_versions(|key, _, newest| Some(if key == ApiKey::ListOffsets { 10 } else { newest }));
+    describes.and(fetches).and(lists).and(limit)
+}
+
+/// Responds to this API of transactions with the error, between a `JoinGroup` and its `SyncGroup`.
+pub(crate) fn refuses_before_sync(key: ApiKey, error: ErrorCode) -> Hook {
+    let has_joined = Arc::new(AtomicBool::new(false));
+    let [joins, syncs] = [(); 2].map(|()| Arc::clone(&has_joined));
+    let refuse = move |code: &mut i16| {
+        if has_joined.load(Ordering::SeqCst) {
+            *code = error.code();
+        }
+    };
+    let refuses = if key == ApiKey::AddOffsetsToTxn {
+        Hook::after(move |_, _: &AddOffsetsToTxnRequest, it| refuse(&mut it.error_code))
+    } else {
+        Hook::after(move |_, _: &TxnOffsetCommitRequest, it| {
+            refuse(&mut it.topics[0].partitions[0].error_code);
+        })
+    };
+    Hook::after(move |_, _: &JoinGroupRequest, it| {
+        joins.store(it.error_code == 0, Ordering::SeqCst);
+    })
+    .and(Hook::before(move |_, _: &mut SyncGroupRequest| syncs.store(false, Ordering::SeqCst)))
+    .and(refuses)
+}
+
 #[test]
 fn a_check_demands_nothing_that_clients_do_without() {
     let next_partition = Hook::before(|_, it: &mut FetchRequest| {
         assert!(it.topics[0].partitions[0].partition <= 1, "a broker may create all up to it");
     });
-    let brokers: [(Hook, &[&str]); 4] = [
+    let defers = |key, error| (refuses_before_sync(key, error), &["transaction-rebalance"][..]);
+    let brokers: [(Hook, &[&str]); 8] = [
+        (frees_names_late(), &["producer-recreated-topic"]),
+        (has_one_leader_epoch(), &["fetch-leader-epoch"]),
+        defers(ApiKey::AddOffsetsToTxn, ErrorCode::ConcurrentTransactions),
+        defers(ApiKey::TxnOffsetCommit, ErrorCode::CoordinatorLoadInProgress),
         (
             builds_new_batches(),
             &["producer-control-batch", "producer-gzip", "producer-record-count"],

@@ -99,6 +99,14 @@ fn waits_and_sessions() -> Vec<Case> {
         }
     });
     let no_wait = Hook::before(|_, it: &mut FetchRequest| it.max_wait_ms = 0);
+    let no_unlisted_wait = Hook::before(|_, it: &mut FetchRequest| {
+        if it.topics.is_empty() {
+            it.max_wait_ms = 0;
+        }
+    });
+    let old_end = Hook::after(|call, _: &ListOffsetsRequest, response| {
+        response.topics[0].partitions[0].offset -= i64::from(call.version == 1);
+    });
     let never_forgets = Hook::before(|_, it: &mut FetchRequest| it.forgotten_topics_data.clear());
     let no_error = || Hook::after(|_, _: &FetchRequest, response| response.error_code = 0);
     let no_new_errors = keeps(|request, it| request.session_epoch <= 0 || it.error_code == 0);
@@ -127,6 +135,8 @@ fn waits_and_sessions() -> Vec<Case> {
         ("fetch-unknown-topic-id", keeps(|_, it| it.error_code == 0), "without that partition"),
         ("fetch-session-continues", no_id, "the session id 0 in place of"),
         ("fetch-session-waits", no_wait, "responses without any wait"),
+        ("fetch-session-waits", no_unlisted_wait, "any wait, for fetches that list nothing"),
+        ("fetch-oldest-version", old_end, "the end 0 in place of 1, in the oldest versions"),
         ("fetch-session-forgotten", never_forgets, "a response with it"),
         ("fetch-session-unlisted", keeps(is_listed), "responses without that record"),
         ("fetch-session-backlog", without_record_sizes(), "responses without that record"),
@@ -166,7 +176,7 @@ fn hides_out_of_range(partition: &mut PartitionData) {
     }
 }
 
-fn edit_records(response: &mut FetchResponse, change: impl Fn(&mut Vec<Record>)) {
+pub(super) fn edit_records(response: &mut FetchResponse, change: impl Fn(&mut Vec<Record>)) {
     let parts = response.responses.iter_mut().flat_map(|it| &mut it.partitions);
     for bytes in parts.filter_map(|it| it.records.as_mut()) {
         let mut edited = BytesMut::new();

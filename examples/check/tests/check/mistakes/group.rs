@@ -2,6 +2,7 @@
 
 use super::Case;
 use crate::proxy::{Call, Hook};
+use crate::right_brokers::with_versions;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::kafka_protocol::messages::consumer_group_heartbeat_response::Assignment;
 use kafka_coordination::wire::kafka_protocol::messages::offset_commit_response::{
@@ -9,12 +10,12 @@ use kafka_coordination::wire::kafka_protocol::messages::offset_commit_response::
 };
 use kafka_coordination::wire::kafka_protocol::messages::offset_fetch_response::OffsetFetchResponsePartitions;
 use kafka_coordination::wire::kafka_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, FindCoordinatorRequest,
+    ApiKey, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, FindCoordinatorRequest,
     HeartbeatRequest, IncrementalAlterConfigsRequest, JoinGroupRequest, LeaveGroupRequest,
     LeaveGroupResponse, MetadataRequest, OffsetCommitRequest, OffsetCommitResponse,
     OffsetFetchRequest, SyncGroupRequest,
 };
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
@@ -61,6 +62,7 @@ fn of_members() -> Vec<Case> {
         ("group-leave", ignores_leave, "a group of 2 members"),
         // Members are removed again and again, so what comes last depends on the timing.
         ("group-oldest-version", waits_for_nobody, ""),
+        ("group-repeated-join", fails_repeated_joins(), "a closed connection"),
         ("group-join", no_timer, "no response to JoinGroup"),
         ("group-silent-member", joins(|it| it.session_timeout_ms = 300_000), "for 30 s"),
         ("group-busy-member", joins(|it| it.rebalance_timeout_ms = 300_000), "for 30 s"),
@@ -103,7 +105,10 @@ fn of_assignments() -> Vec<Case> {
         let left = ConsumerGroupHeartbeatResponse::default().with_member_epoch(-1);
         if request.member_epoch == -1 { Some(left) } else { call.forward(&request) }
     });
+    let no_lookup_by_id =
+        with_versions(|key, _, newest| Some(if key == ApiKey::Metadata { 11 } else { newest }));
     vec![
+        ("group-topic-ids", no_lookup_by_id, "Metadata only up to version 11"),
         ("group-consumer-leave", ignores_leave, unassigned),
         ("group-new-topic", assigns_at_most(0), unassigned),
         ("group-new-partition", assigns_at_most(1), unassigned),
@@ -163,6 +168,20 @@ fn of_offsets() -> Vec<Case> {
         ("group-write-lost", no_error, "the offset 1"),
         ("group-deleted", offset_from_restart(1, 1), "the offset 1"),
     ]
+}
+
+/// The join of a member that waits already closes its connection.
+fn fails_repeated_joins() -> Hook {
+    let waiting = Mutex::new(HashSet::new());
+    Hook::on(move |call, request: JoinGroupRequest| {
+        let id = &request.member_id;
+        if !id.is_empty() && !waiting.lock().unwrap().insert(id.clone()) {
+            return None;
+        }
+        let response = call.forward(&request);
+        waiting.lock().unwrap().remove(id);
+        response
+    })
 }
 
 /// A member is removed a little after its first session, whatever heartbeats it has sent.

@@ -1,5 +1,6 @@
 //! Each check fails on a broker with its mistake, and names its guide.
 
+mod blames;
 mod fetch;
 mod group;
 mod producer;

@@ -1,7 +1,7 @@
 //! Mistakes with the guide to `producer`. Nearly each request of the program has one batch.
 
 use super::Case;
-use super::fetch::edits_fetched;
+use super::fetch::{edit_records, edits_fetched};
 use crate::Run;
 use crate::commands::run_with_commands;
 use crate::proxy::{Call, Hook, Proxy};
@@ -12,7 +12,8 @@ use kafka_coordination::wire::kafka_protocol::messages::produce_response::{
     PartitionProduceResponse, TopicProduceResponse,
 };
 use kafka_coordination::wire::kafka_protocol::messages::{
-    DeleteTopicsRequest, FetchRequest, InitProducerIdRequest, ProduceRequest, ProduceResponse,
+    ApiKey, DeleteTopicsRequest, FetchRequest, InitProducerIdRequest, ProduceRequest,
+    ProduceResponse,
 };
 use kafka_coordination::wire::kafka_protocol::records::{
     Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions,
@@ -27,7 +28,48 @@ use std::time::{Duration, SystemTime};
 const SLOW_WRITE: Duration = Duration::from_millis(300);
 
 pub(super) fn cases() -> Vec<Case> {
-    [idempotence(), ordinary_requests()].into_iter().flatten().collect()
+    [idempotence(), ordinary_requests(), versions_and_restarts()].into_iter().flatten().collect()
+}
+
+fn versions_and_restarts() -> Vec<Case> {
+    let closes_at_5 = Hook::on_frames(Some(ApiKey::ApiVersions as i16), |call, frame| {
+        if call.version >= 5 { None } else { call.forward_frame(&frame) }
+    });
+    let only_new_ids = Hook::after(|call, _: &InitProducerIdRequest, response| {
+        if call.version == 0 {
+            response.error_code = ErrorCode::UnsupportedVersion.code();
+        }
+    });
+    let no_log_start = Hook::on(|call, mut request| {
+        if records(&mut request)[0].sequence == 7 {
+            Some(response(&request, ErrorCode::UnknownProducerId))
+        } else {
+            call.forward(&request)
+        }
+    });
+    vec![
+        ("producer-newer-client", closes_at_5, "a closed connection in place of the response"),
+        ("producer-oldest-version", only_new_ids, "InitProducerId, in the oldest versions"),
+        ("producer-first-sequence", no_log_start, "(59) with the log start offset -1"),
+        ("producer-restart-offsets", hides_last_batch(), "before the next write"),
+    ]
+}
+
+/// After a restart, a partition's last batch shows only once another one follows it.
+fn hides_last_batch() -> Hook {
+    let written = Arc::new(Mutex::new(HashSet::new()));
+    let writes = Arc::clone(&written);
+    Hook::before(move |call, request: &mut ProduceRequest| {
+        writes.lock().unwrap().insert((call.restarts(), request.topic_data[0].topic_id));
+    })
+    .and(Hook::after(move |call, request: &FetchRequest, response| {
+        if !written.lock().unwrap().contains(&(call.restarts(), request.topics[0].topic_id)) {
+            let partition = &mut response.responses[0].partitions[0];
+            partition.high_watermark -= 1;
+            let end = partition.high_watermark;
+            edit_records(response, |records| records.retain(|it| it.offset < end));
+        }
+    }))
 }
 
 fn ordinary_requests() -> Vec<Case> {
@@ -40,9 +82,6 @@ fn ordinary_requests() -> Vec<Case> {
     });
     let counts_batches = edits_fetched(|it| it.offset -= if it.offset > 4 { 2 } else { 0 });
     let no_nulls = edits_fetched(|it| it.value = Some(it.value.take().unwrap_or_default()));
-    let append_time = Hook::after(|_, _: &ProduceRequest, response| {
-        response.responses[0].partition_responses[0].log_append_time_ms = 0;
-    });
     let drops_compressed = Hook::on(|call, mut request| {
         let is_compressed = batch(&mut request)[22] & 7 != 0;
         if is_compressed {
@@ -84,7 +123,6 @@ fn ordinary_requests() -> Vec<Case> {
         ("producer-contents", no_nulls, "Some(b\"\") {"),
         ("producer-contents", edits_fetched(|it| it.headers.clear()), "{} in place of"),
         ("producer-contents", edits_fetched(|it| it.timestamp = 5), "the time 5 in place of"),
-        ("producer-contents", append_time, "the log append time 0"),
         ("producer-gzip", drops_compressed, "a log with [] in place of [plain0"),
         ("producer-one-request", first_partition, "a log with [] in place of [plain1]"),
         ("producer-no-acks", responds, "a response to the first"),
@@ -202,6 +240,17 @@ fn forgets(condition: fn(&Call<'_>, &Record) -> bool) -> Hook {
         if condition(call, &records(request)[0]) {
             remove_producer(request);
         }
+    })
+}
+
+/// It recognises no retry, and its responses to a producer have no offsets.
+pub(super) fn stores_each_retry() -> Hook {
+    Hook::on(|call, mut request| {
+        if identity(&mut request).is_none() {
+            return call.forward(&request);
+        }
+        remove_producer(&mut request);
+        call.forward(&request).map(|_| response(&request, ErrorCode::None))
     })
 }
 

@@ -2,20 +2,23 @@
 
 use super::Case;
 use crate::proxy::{Call, Hook};
+use crate::right_brokers::refuses_before_sync;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::bytes::BytesMut;
 use kafka_coordination::wire::kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_coordination::wire::kafka_protocol::messages::{
-    AddOffsetsToTxnRequest, EndTxnRequest, FetchRequest, InitProducerIdRequest, JoinGroupRequest,
-    ListOffsetsRequest, OffsetFetchRequest, ProduceRequest, SyncGroupRequest,
+    AddOffsetsToTxnRequest, ApiKey, EndTxnRequest, FetchRequest, FindCoordinatorRequest,
+    InitProducerIdRequest, ListOffsetsRequest, OffsetFetchRequest, ProduceRequest,
     TxnOffsetCommitRequest,
 };
 use kafka_coordination::wire::kafka_protocol::records::{
     Compression, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions,
 };
 use std::collections::HashSet;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
 
 pub(super) fn cases() -> Vec<Case> {
     [of_timers_and_waits(), of_requests()].into_iter().flatten().collect()
@@ -43,13 +46,41 @@ fn of_timers_and_waits() -> Vec<Case> {
             other.responses[0].partitions[0].aborted_transactions.take();
         Some(response)
     });
+    let slow_and_uncommitted = Hook::on(|call, request: FetchRequest| {
+        let response = call.forward(&request.with_isolation_level(0));
+        thread::sleep(Duration::from_secs(2));
+        response
+    });
+    let unknown_node = Hook::after(|_, request: &FindCoordinatorRequest, response| {
+        for coordinator in response.coordinators.iter_mut().filter(|_| request.key_type == 1) {
+            coordinator.node_id.0 = 77;
+        }
+    });
+    let only_new_ends = Hook::after(|call, _: &EndTxnRequest, response| {
+        if call.version == 0 {
+            response.error_code = ErrorCode::UnsupportedVersion.code();
+        }
+    });
+    let rebalancing = |key| refuses_before_sync(key, ErrorCode::RebalanceInProgress);
     vec![
+        ("transaction-wake-up", slow_and_uncommitted, "the open transaction's record"),
+        ("transaction-coordinator", unknown_node, "the node id 77, which Metadata lacks"),
+        ("transaction-oldest-version", only_new_ends, "EndTxn, in the oldest versions"),
         ("transaction-timeout", stays_unstable, "UNSTABLE_OFFSET_COMMIT (88) after the end"),
         ("transaction-timeout", second_is_early, "in transaction version 2"),
         ("transaction-series", refuses_timeout, "INVALID_TRANSACTION_TIMEOUT (50)"),
         ("transaction-wake-up", wakes_uncommitted, "the open transaction's record"),
         ("transaction-isolation", always_lists, "with read_uncommitted"),
-        ("transaction-rebalance", refuses_before_sync(), "REBALANCE_IN_PROGRESS (27)"),
+        (
+            "transaction-rebalance",
+            rebalancing(ApiKey::AddOffsetsToTxn),
+            "(27) in the response to Add",
+        ),
+        (
+            "transaction-rebalance",
+            rebalancing(ApiKey::TxnOffsetCommit),
+            "(27) in the response to Txn",
+        ),
     ]
 }
 
@@ -85,16 +116,6 @@ fn of_requests() -> Vec<Case> {
             response.error_code = ErrorCode::ProducerFenced.code();
         }
     });
-    let any_end = || Hook::after(|_, _: &EndTxnRequest, it| it.error_code = 0);
-    let any_batch = || {
-        Hook::after(|_, _: &ProduceRequest, response| {
-            let partition = &mut response.responses[0].partition_responses[0];
-            if partition.error_code != ErrorCode::ConcurrentTransactions.code() {
-                partition.error_code = 0;
-                partition.base_offset = partition.base_offset.max(0);
-            }
-        })
-    };
     let any_group = Hook::after(|_, _: &AddOffsetsToTxnRequest, it| it.error_code = 0);
     let any_member = Hook::before(|_, request: &mut TxnOffsetCommitRequest| {
         request.member_id = "".into();
@@ -126,7 +147,6 @@ fn of_requests() -> Vec<Case> {
         ("transaction-epoch-bump", no_bump, "PRODUCER_FENCED (90)"),
         ("transaction-fencing", any_batch(), "success for Produce"),
         ("transaction-restart-fencing", any_end(), "success for a commit"),
-        ("transaction-timeout", any_end(), "success for a commit"),
         ("transaction-offsets", ignores_stable(0), "no error while"),
         ("transaction-offsets", never_aborts, "the offset 2"),
         ("transaction-restart-offsets", ignores_stable(1), "no error while"),
@@ -147,19 +167,18 @@ fn list_other_producers(partition: &mut PartitionData) {
     partition.aborted_transactions.iter_mut().flatten().for_each(|it| it.producer_id.0 += 1000);
 }
 
-/// Refuses `AddOffsetsToTxn` between a successful `JoinGroup` and `SyncGroup`.
-fn refuses_before_sync() -> Hook {
-    let has_joined = Arc::new(AtomicBool::new(false));
-    let [joins, syncs] = [(); 2].map(|()| Arc::clone(&has_joined));
-    Hook::after(move |_, _: &JoinGroupRequest, it| {
-        joins.store(it.error_code == 0, Ordering::SeqCst);
-    })
-    .and(Hook::before(move |_, _: &mut SyncGroupRequest| syncs.store(false, Ordering::SeqCst)))
-    .and(Hook::after(move |_, _: &AddOffsetsToTxnRequest, response| {
-        if has_joined.load(Ordering::SeqCst) {
-            response.error_code = ErrorCode::RebalanceInProgress.code();
+pub(super) fn any_end() -> Hook {
+    Hook::after(|_, _: &EndTxnRequest, it| it.error_code = 0)
+}
+
+pub(super) fn any_batch() -> Hook {
+    Hook::after(|_, _: &ProduceRequest, response| {
+        let partition = &mut response.responses[0].partition_responses[0];
+        if partition.error_code != ErrorCode::ConcurrentTransactions.code() {
+            partition.error_code = 0;
+            partition.base_offset = partition.base_offset.max(0);
         }
-    }))
+    })
 }
 
 /// The key of a marker lacks its version.

@@ -23,10 +23,12 @@ static APIS: LazyLock<Vec<Api>> = LazyLock::new(responses::apis);
 /// The newest version of some APIs.
 type Limits = &'static [(ApiKey, i16)];
 
-/// A field is changed in the first of these brokers that sends it.
+/// A field is changed in the first of these brokers, unless far more checks get it from the second.
 const BROKERS: [Limits; 2] = [
     &[],
     &[
+        // KIP-848 needs a later `Metadata`.
+        (ApiKey::ConsumerGroupHeartbeat, -1),
         (ApiKey::Fetch, 12),
         (ApiKey::FindCoordinator, 2),
         (ApiKey::Metadata, 10),
@@ -123,16 +125,21 @@ fn run_unchanged(broker: usize, check: &str, cases: &'static [Case]) {
 
 impl Case {
     fn apply(&self, key: ApiKey, version: i16, frame: &Bytes) -> Option<Bytes> {
-        (key == self.api.key).then(|| (self.api.apply)(self.change, version, frame))?
+        // The proxy cannot decode the response to an `ApiVersions` of a newer client.
+        (key == self.api.key && version <= self.api.newest)
+            .then(|| (self.api.apply)(self.change, version, frame))?
     }
 
     fn run(&'static self) -> Outcome {
         let mut seen_by = self.seen_by.lock().unwrap().clone();
         // The quickest checks go first.
-        seen_by.sort_by_key(|it| (it.broker, it.time));
-        let Some(broker) = seen_by.first().map(|it| it.broker) else {
+        seen_by.sort_by_key(|it| it.time);
+        if seen_by.is_empty() {
             return if self.change.unsets { Outcome::Void } else { Outcome::NeverSent };
-        };
+        }
+        // The first broker sends the fields of old versions only to the checks of those versions.
+        let count = |broker| seen_by.iter().filter(|it| it.broker == broker).count();
+        let broker = usize::from(count(1) > 2 * count(0));
         let checks: Vec<&str> =
             seen_by.iter().filter(|it| it.broker == broker).map(|it| &*it.check).collect();
         // The cost of a request to the test broker grows with its topics and connections.

@@ -1,4 +1,7 @@
 //! The changes that fail no check, and why.
+//!
+//! A model has compared what a reason says of clients with the source of Java's client 4.4, unless
+//! the reason is marked as unchecked. Other clients were read only where a reason names them.
 
 use super::Outcome;
 
@@ -23,8 +26,28 @@ const SURVIVORS: &[(&str, &[&str])] = &[
             "FindCoordinator.coordinators.error_message",
             "IncrementalAlterConfigs.responses.error_message",
             "Produce.responses.partition_responses.error_message",
-            "Produce.responses.partition_responses.record_errors",
         ],
+    ),
+    (
+        "A gap: Java's client and librdkafka choose by it the error of each record of a refused batch",
+        &["Produce.responses.partition_responses.record_errors"],
+    ),
+    (
+        "A gap: Java's client sends it back in `ApiVersions` 5, and librdkafka warns if it changes",
+        &["Metadata.cluster_id"],
+    ),
+    (
+        "A gap: Java's client throws for a range that is negative or empty",
+        &["ApiVersions.supported_features"],
+    ),
+    (
+        "A gap: Java's admin client needs it after a deletion by id, which no check sends",
+        &["DeleteTopics.responses.topic_id"],
+    ),
+    (
+        "Java's producer needs it only with `UNKNOWN_PRODUCER_ID`, which the test broker never sends. \
+         There `producer-first-sequence` demands it",
+        &["Produce.responses.partition_responses.log_start_offset unset"],
     ),
     (
         "Clients only hand it to the application",
@@ -35,9 +58,7 @@ const SURVIVORS: &[(&str, &[&str])] = &[
             "CreateTopics.topics.topic_config_error_code",
             "CreateTopics.topics.topic_id",
             "DeleteRecords.topics.partitions.low_watermark",
-            "DeleteTopics.responses.topic_id",
             "Metadata.cluster_authorized_operations",
-            "Metadata.cluster_id",
             "Metadata.topics.partitions.isr_nodes",
             "Metadata.topics.topic_authorized_operations",
         ],
@@ -51,14 +72,9 @@ const SURVIVORS: &[(&str, &[&str])] = &[
             "JoinGroup.protocol_type unset",
             "ListOffsets.topics.partitions.leader_epoch unset",
             "Metadata.topics.partitions.leader_epoch unset",
-            "Produce.responses.partition_responses.log_start_offset unset",
             "SyncGroup.protocol_name unset",
             "SyncGroup.protocol_type unset",
         ],
-    ),
-    (
-        "librdkafka adds an unknown node. `group-join` fails for -1, and for another broker's id",
-        &["FindCoordinator.coordinators.node_id", "FindCoordinator.node_id"],
     ),
     (
         "The broker then lacks a feature, so checks are skipped or use an older version",
@@ -81,14 +97,13 @@ const SURVIVORS: &[(&str, &[&str])] = &[
         &[
             "AddPartitionsToTxn.error_code",
             "AddPartitionsToTxn.results_by_transaction",
-            "ApiVersions.supported_features",
             "ApiVersions.zk_migration_ready",
             "Fetch.responses.partitions.diverging_epoch",
             "Fetch.responses.partitions.snapshot_id",
         ],
     ),
     (
-        "It matters only for a change of leader, or for a fetch from a follower",
+        "It matters only for a change of leader, or for a client with a rack (unchecked)",
         &[
             "Fetch.node_endpoints",
             "Fetch.responses.partitions.current_leader",
@@ -105,12 +120,12 @@ const SURVIVORS: &[(&str, &[&str])] = &[
     ("`group-deleted` compares it, and needs --restart", &["DeleteGroups.results"]),
     ("Only the clean-up deletes a missing topic", &["DeleteTopics.responses.error_code unset"]),
     (
-        "Clients wait for a topic without partitions as for a missing one",
+        "Clients wait for a topic without partitions as for a missing one (unchecked)",
         &["Metadata.topics.error_code unset"],
     ),
     ("No check has static members", &["JoinGroup.members.group_instance_id"]),
     (
-        "Only a race gives that error, which the next heartbeat repeats",
+        "Only a race gives that error, which the next heartbeat repeats (unchecked)",
         &["SyncGroup.error_code unset"],
     ),
     (
