@@ -17,6 +17,7 @@ mod quorum;
 mod sql_rows;
 mod standalone;
 mod storage;
+mod stored_groups;
 mod topology;
 
 #[test]
