@@ -176,7 +176,7 @@ impl From<ModernError> for ConsumerGroupError {
             ModernError::FencedEpoch { received, current } => Self::Epoch { received, current },
             ModernError::Limit(limit) => Self::Limit(limit),
             ModernError::EpochOverflow => Self::Failed,
-            ModernError::BackingOff { is_oversized: true } => Self::TooLarge,
+            ModernError::BackingOff { is_too_large: true } => Self::TooLarge,
             ModernError::BackingOff { .. } => {
                 Self::Unavailable { code: ErrorCode::CoordinatorNotAvailable }
             }

@@ -10,7 +10,9 @@ use super::{GroupConfig, GroupCoordinator, GroupOutput};
 use crate::error_code::ErrorCode;
 use crate::events::WarningInterval;
 use crate::group::classic::ClassicGroupError;
-use crate::group::runtime::{Deadline, GroupEnv, GroupStats, GroupWriteId, Runtime, TimerKey};
+use crate::group::runtime::{
+    Deadline, GroupEnv, GroupStats, GroupWriteId, Runtime, TimerKey, WriteFailure,
+};
 use crate::group::subscriptions::Subscriptions;
 use crate::time::Monotonic;
 
@@ -90,8 +92,10 @@ impl GroupCoordinator {
         result: Result<i64, ErrorCode>,
         env: &mut GroupEnv<'_>,
     ) {
-        match self.runtime.journal.appended(write, result) {
-            Some(rollback) => self.roll_back_write(write, rollback, env),
+        match self.runtime.journal.appended(write, result).zip(result.err()) {
+            Some((rollback, code)) => {
+                self.roll_back_write(write, rollback, WriteFailure::Rejected(code), env);
+            }
             None => self.complete_deferred(env),
         }
     }

@@ -12,7 +12,7 @@ use crate::events::warn;
 use crate::group::consumer::{Consumer, ConsumerRecord};
 use crate::group::heap::{self, HeapSize};
 use crate::group::modern::{DroppedTimers, GroupType, ModernGroup, ModernUndo, UndoEntry};
-use crate::group::runtime::{GroupEnv, GroupKey, GroupWriteId, MemberKey, Rollback};
+use crate::group::runtime::{GroupEnv, GroupKey, GroupWriteId, MemberKey, Rollback, WriteFailure};
 #[cfg(feature = "share")]
 use crate::group::share::Share;
 use crate::group::streams::Streams;
@@ -118,11 +118,16 @@ impl GroupCoordinator {
         &mut self,
         write: GroupWriteId,
         rollback: Rollback<Undo>,
+        failure: WriteFailure,
         env: &GroupEnv<'_>,
     ) {
         self.per_type.streams.queue_topology_epoch_changes(rollback.undo.iter(), &self.groups);
         self.has_rolled_back = true;
         let mut summaries = self.summarize_undo(&rollback.undo);
+        // An oversized write has one operation, the oldest, and later writes only fail with it. A
+        // commit of offsets may have no entry here, and then the next group is taken for the cause.
+        let is_too_large = rollback.is_oversized && failure.is_too_large();
+        let too_large = rollback.undo.last().map(Undo::group).filter(|_| is_too_large);
         for dropped in self.roll_back_all(rollback.undo).into_iter().rev() {
             let Some((key, group)) = self.groups.find_mut(&dropped.group) else { continue };
             let timers = &mut self.runtime.timers;
@@ -135,7 +140,7 @@ impl GroupCoordinator {
             }
         }
         for (key, summary) in &summaries {
-            self.back_off(*key, summary, rollback.is_oversized, env.now);
+            self.back_off(*key, summary, rollback.is_oversized, too_large == Some(*key), env.now);
         }
         self.complete_deferred(env);
         // A rollback of many groups must not keep their memory.
@@ -188,8 +193,17 @@ impl GroupCoordinator {
         groups.into_iter().collect()
     }
 
-    /// Starts a back-off, so that a group does not repeat expensive work at once.
-    fn back_off(&mut self, key: GroupKey, undo: &UndoSummary, is_oversized: bool, now: Monotonic) {
+    /// Starts a back-off, so that a group does not repeat expensive work at once. Its clients get a
+    /// fatal error meanwhile only if `is_too_large`: a write that has failed for another reason may
+    /// succeed the next time, even if it `is_oversized`.
+    fn back_off(
+        &mut self,
+        key: GroupKey,
+        undo: &UndoSummary,
+        is_oversized: bool,
+        is_too_large: bool,
+        now: Monotonic,
+    ) {
         let Some(Group { id, backoff, .. }) = self.groups.get_mut(key) else { return };
         let group = &**id;
         if undo.changes_regex || undo.is_whole_group {
@@ -204,7 +218,7 @@ impl GroupCoordinator {
             && (is_oversized || undo.records >= BACKOFF_MIN_RECORDS)
         {
             warn!(group, is_oversized, "the log has refused an assignment or migration");
-            backoff.rebalance_failed(now, is_oversized);
+            backoff.rebalance_failed(now, is_too_large);
         }
     }
 

@@ -157,7 +157,7 @@ const REBALANCE_BACKOFF_MS: i64 = 5_000;
 /// Deviation: Kafka retries with each heartbeat.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::group) struct Backoff {
-    /// The deadline for assignments and migrations, and whether the failed write exceeded a batch.
+    /// The deadline for assignments and migrations, and whether the log called the write too large.
     rebalance: Option<(Monotonic, bool)>,
     /// The deadline for regex resolution.
     resolution: Option<Monotonic>,
@@ -172,15 +172,15 @@ impl Backoff {
     /// Checks that the group may compute a target assignment or migrate.
     pub(in crate::group) fn may_rebalance(&self, now: Monotonic) -> Result<(), ModernError> {
         let backoff = self.rebalance.filter(|&(until, _)| now < until);
-        backoff.map_or(Ok(()), |(_, is_oversized)| Err(ModernError::BackingOff { is_oversized }))
+        backoff.map_or(Ok(()), |(_, is_too_large)| Err(ModernError::BackingOff { is_too_large }))
     }
 
     pub(in crate::group) fn may_resolve(&self, now: Monotonic) -> bool {
         self.resolution.is_none_or(|until| now >= until)
     }
 
-    pub(in crate::group) fn rebalance_failed(&mut self, now: Monotonic, is_oversized: bool) {
-        self.rebalance = Some((now.saturating_add(REBALANCE_BACKOFF_MS), is_oversized));
+    pub(in crate::group) fn rebalance_failed(&mut self, now: Monotonic, is_too_large: bool) {
+        self.rebalance = Some((now.saturating_add(REBALANCE_BACKOFF_MS), is_too_large));
     }
 
     /// Ends the back-off of assignments. Returns whether one was running.

@@ -171,9 +171,9 @@ pub(super) enum ModernError {
     /// The group epoch would overflow. Deviation: Kafka wraps to a negative epoch, and never
     /// computes a target assignment again.
     EpochOverflow,
-    /// The group is backing off after a failed assignment or migration. `is_oversized` is whether
-    /// that write exceeded a batch.
+    /// The group is backing off after a failed assignment or migration. `is_too_large` is whether
+    /// the log has rejected that write for its size.
     BackingOff {
-        is_oversized: bool,
+        is_too_large: bool,
     },
 }

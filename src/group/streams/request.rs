@@ -378,7 +378,7 @@ impl From<ModernError> for StreamsGroupError {
             }
             ModernError::Limit(limit) => Self::Limit(limit),
             ModernError::EpochOverflow => Self::Failed,
-            ModernError::BackingOff { is_oversized: true } => Self::TooLarge,
+            ModernError::BackingOff { is_too_large: true } => Self::TooLarge,
             ModernError::BackingOff { .. } => {
                 Self::Unavailable { code: ErrorCode::CoordinatorNotAvailable }
             }

@@ -7,7 +7,7 @@ use kafka_coordination::group::{
     ClassicGroupError, ConsumerGroupError, ConsumerGroupState, ConsumerHeartbeat, GroupConfig,
     GroupProtocol, GroupResponse, LeaveGroup, LeavingMember,
 };
-use kafka_coordination::{ErrorCode, TopicIdPartition};
+use kafka_coordination::{ErrorCode, RequestId, TopicIdPartition};
 use std::collections::BTreeSet;
 
 const MAX_BATCH_BYTES: usize = 2_000;
@@ -139,6 +139,38 @@ fn an_oversized_upgrade_fails_and_is_not_retried_immediately() {
     assert_eq!(host.consumer_heartbeat(&join_heartbeat("m", &["a"])), [too_large]);
     assert_eq!((host.writes, host.coordinator.stats().members), (writes, 20));
     host.call(|it, env| assert!(it.inspect().end_rebalance_backoff(GROUP, env)));
+}
+
+#[test]
+fn an_oversized_upgrade_is_too_large_only_if_the_log_has_said_so() {
+    let mut host = host();
+    for member in 0..20 {
+        host.join(&member.to_string(), &["a"], &[]);
+    }
+    host.writes_until_failure = 0;
+    let writes = host.writes;
+    for _ in 0..2 {
+        let response = host.consumer_heartbeat(&join_heartbeat("m", &["a"])).pop();
+        let error = ConsumerGroupError::Unavailable { code: ErrorCode::CoordinatorNotAvailable };
+        assert_eq!(response, Some(GroupResponse::ConsumerGroupHeartbeat(Err(error))));
+    }
+    assert_eq!(host.writes, writes + 1);
+}
+
+#[test]
+fn an_upgrade_that_is_rolled_back_behind_the_oversized_write_of_another_group_is_retried() {
+    let mut host = host();
+    host.join("classic", &["a"], &[]);
+    host.create_topic("wide", 2_000);
+    let wide = ConsumerHeartbeat { group_id: "other", ..join_heartbeat("m", TOPICS) };
+    host.call(|it, env| {
+        it.consumer_heartbeat(REQUEST, &wide, env);
+        it.consumer_heartbeat(RequestId(2), &join_heartbeat("m", &["a"]), env);
+    });
+    let unavailable = ErrorCode::CoordinatorNotAvailable;
+    assert_eq!(host.join_consumer(GROUP, "m", &["a"]), unavailable);
+    host.advance(5_000);
+    assert_eq!(host.join_consumer(GROUP, "m", &["a"]), ErrorCode::None);
 }
 
 #[test]
