@@ -55,7 +55,7 @@ enum Event {
     Completed(Completion),
 }
 
-/// Starts the thread that owns the store, so that heartbeats do not wait for the disk.
+/// Starts the thread that owns the store, so that timers and requests are handled during a write.
 fn start_writer(mut store: impl Store + Send + 'static, events: Sender<Event>) -> Sender<Job> {
     let (writer, jobs) = mpsc::channel::<Job>();
     thread::spawn(move || {

@@ -1,6 +1,26 @@
 //! Arbitrary bytes as group records: decoding does not panic and takes bounded memory, and a
 //! decoded record survives a round trip without growing.
+//!
+//! An input that begins with `FF`, as no key does, is also a list of edits to the rows of
+//! `StoredGroups`: a load that fails has changed nothing, and one that succeeds serves requests.
 #![no_main]
+
+#[path = "../../tests/stored_groups/edited_rows.rs"]
+mod edited_rows;
+#[allow(dead_code, reason = "the tests use the rest")]
+#[path = "../../tests/stored_groups/fixture.rs"]
+mod fixture;
+#[allow(dead_code, reason = "the fixture uses only its types")]
+#[path = "../../examples/stored_groups/store.rs"]
+mod store;
+
+mod groups {
+    /// The fixture's compiler. Here a regular expression matches the topics that begin with it.
+    pub(crate) fn compile(regex: &str) -> Option<kafka_coordination::wire::dispatch::IdMatcher> {
+        let prefix = regex.to_owned();
+        Some(Box::new(move |name| name.starts_with(&prefix)))
+    }
+}
 
 use kafka_coordination::group::protocol::{Assignment, Subscription, subscribed_topics};
 use kafka_coordination::group::streams::configure;
@@ -43,6 +63,9 @@ fn streams_record(key: &[u8], value: &[u8]) {
 }
 
 fuzz_target!(|bytes: &[u8]| {
+    if let [0xff, edits @ ..] = bytes {
+        edited_rows::check(edits);
+    }
     let mut reencoded = Vec::new();
     if let Ok(key) = GroupRecordKey::decode(bytes) {
         key.encode(&mut reencoded).unwrap();

@@ -13,8 +13,8 @@ use kafka_coordination::metadata::{ChangedTopic, ImageDelta};
 use kafka_coordination::wire::decode_request;
 use kafka_coordination::wire::dispatch::Resource;
 use kafka_coordination::wire::kafka_protocol::messages::{
-    ApiKey, ConsumerGroupHeartbeatRequest, EndTxnRequest, ListGroupsRequest, OffsetCommitRequest,
-    RequestKind, ResponseKind, TxnOffsetCommitRequest,
+    ApiKey, ConsumerGroupHeartbeatRequest, EndTxnRequest, HeartbeatRequest, ListGroupsRequest,
+    OffsetCommitRequest, RequestKind, ResponseKind, SyncGroupRequest, TxnOffsetCommitRequest,
 };
 use kafka_coordination::wire::stored_groups::{
     RowWrite, StoredGroups, StoredGroupsError, StoredGroupsOutput,
@@ -73,24 +73,97 @@ fn a_config_that_cannot_be_served_is_refused() {
 }
 
 #[test]
-fn kip_848_is_advertised_and_served_only_with_topic_ids() {
+fn kip_848_is_advertised_and_served_only_if_metadata_finds_topics_by_id() {
     let mut released = crate::released::requests::APIS.map(|(key, it)| (key as i16, it)).to_vec();
     released.sort_by_key(|it| it.0);
     let old = released.iter().filter(|it| it.0 < ApiKey::ConsumerGroupHeartbeat as i16);
-    let old = old.map(|(key, it)| (*key, *it.start()..=9.min(*it.end()))).collect();
-    for (max_metadata, expected) in [(9, old), (10, released)] {
+    let old = old.map(|(key, it)| (*key, *it.start()..=9.min(*it.end()))).collect::<Vec<_>>();
+    for (max_metadata, expected) in [(9, &old), (10, &old), (11, &old), (12, &released)] {
         let mut host = Fixture::new(GroupConfig::default(), orders());
         host.groups = create(GroupConfig::default(), max_metadata).unwrap();
         let mut apis: Vec<_> = host.groups.apis().collect();
         apis.sort_by_key(|it| it.0);
-        assert_eq!(apis, expected);
+        assert_eq!(&apis, expected);
         host.commit(BILLING, 1);
         let refused = [
             is_disconnected(&mut host, ApiKey::ConsumerGroupHeartbeat, 1, join("modern")),
             is_disconnected(&mut host, ApiKey::OffsetCommit, 10, OffsetCommitRequest::default()),
         ];
-        assert_eq!(refused, [max_metadata < 10; 2]);
+        assert_eq!(refused, [max_metadata < 12; 2]);
     }
+}
+
+#[test]
+fn a_group_of_kip_848_keeps_its_offsets_for_classic_consumers_when_that_protocol_goes_off() {
+    let mut host = Fixture::serving();
+    host.commit(BILLING, 5);
+    assert_eq!(assignment(&mut host, &join("billing")), [(1, 2)]);
+    host.groups = create(GroupConfig::default(), 11).unwrap();
+    host.run();
+    host.clock.advance(45_000);
+    host.run();
+    let id = host.send(encode_at(ApiKey::JoinGroup, 3, join_group()));
+    host.clock.advance(3000);
+    let ResponseKind::JoinGroup(joined) = host.response(id) else { panic!() };
+    assert_eq!((joined.error_code, joined.members.len(), host.offset(BILLING)), (0, 1, 5));
+}
+
+/// A stable classic group of `count` members. Returns the heartbeat of its leader.
+fn classic_group(host: &mut Fixture, count: usize) -> HeartbeatRequest {
+    host.run();
+    let join = join_group().with_session_timeout_ms(60_000);
+    let ids: Vec<_> =
+        (0..count).map(|_| host.send(encode_at(ApiKey::JoinGroup, 3, join.clone()))).collect();
+    for _ in 0..2 {
+        host.clock.advance(3000);
+        host.run();
+    }
+    let ResponseKind::JoinGroup(joined) = host.response(ids[0]) else { panic!() };
+    assert_eq!(joined.members.len(), count);
+    let sync = SyncGroupRequest::default()
+        .with_group_id(join.group_id.clone())
+        .with_generation_id(joined.generation_id)
+        .with_member_id(joined.leader.clone());
+    let response = host.call(encode_at(ApiKey::SyncGroup, 3, sync));
+    assert!(matches!(response, ResponseKind::SyncGroup(it) if it.error_code == 0));
+    HeartbeatRequest::default()
+        .with_group_id(join.group_id)
+        .with_generation_id(joined.generation_id)
+        .with_member_id(joined.leader)
+}
+
+#[test]
+fn a_classic_heartbeat_waits_for_the_write_of_another_group() {
+    let mut host = Fixture::serving();
+    let heartbeat = classic_group(&mut host, 1);
+    host.send(commit(("other", "orders", 0), 1));
+    let write = host.next_write();
+    let id = host.send(encode(ApiKey::Heartbeat, heartbeat));
+    assert!(host.poll().is_none() && host.responses.is_empty());
+    host.store(write);
+    assert!(matches!(host.response(id), ResponseKind::Heartbeat(it) if it.error_code == 0));
+}
+
+#[test]
+fn an_upgrade_above_the_batch_size_that_is_not_stored_is_retried_after_a_pause() {
+    let mut host = Fixture::new(GroupConfig::default().with_batch_max_bytes(4000), orders());
+    classic_group(&mut host, 20);
+    for _ in 0..3 {
+        let id = host.send(encode(ApiKey::ConsumerGroupHeartbeat, join("billing")));
+        let write = host.next_write();
+        let rows = write.changes().iter().flat_map(|(key, row)| [Some(key), row.as_ref()]);
+        assert!(rows.flatten().map(Vec::len).sum::<usize>() > 4000);
+        host.groups.written(write, WriteOutcome::NotStored, &host.clock);
+        let ResponseKind::ConsumerGroupHeartbeat(first) = host.response(id) else { panic!() };
+        assert_eq!(first.error_code, ErrorCode::NotCoordinator.code());
+        host.clock.advance(4999);
+        let table = host.table.clone();
+        let retry = host.heartbeat(join("billing"));
+        assert_eq!(retry.error_code, ErrorCode::CoordinatorNotAvailable.code());
+        assert_eq!(host.table, table);
+        host.clock.advance(1);
+    }
+    assert_eq!(host.heartbeat(join("billing")).error_code, 0);
 }
 
 #[test]

@@ -27,6 +27,20 @@ use std::net::{IpAddr, Ipv4Addr};
 pub(crate) const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 pub(crate) const MARKER_KEY: &[u8] = b"\xff\xff";
 
+/// A key and its row on each line, in hexadecimal. Never change this file.
+const SAMPLE: &str = include_str!("../released/stored_groups/rows.txt");
+
+pub(crate) fn sample() -> Rows {
+    let bytes = |hex: &str| {
+        (0..hex.len())
+            .step_by(2)
+            .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
+            .collect()
+    };
+    let lines = SAMPLE.lines().map(|line| line.split_once(' ').unwrap());
+    lines.map(|(key, row)| (bytes(key), bytes(row))).collect()
+}
+
 /// The frame of a request, in the newest version that has the names of topics.
 pub(crate) fn encode(key: ApiKey, body: impl Into<RequestKind>) -> Bytes {
     let (_, versions) = APIS.into_iter().find(|it| it.0 == key).unwrap();

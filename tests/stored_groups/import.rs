@@ -1,10 +1,14 @@
 //! The import of the offsets that a host has kept itself.
 
 use crate::events::warnings;
-use crate::fixture::{BILLING, Fixture, apply, delete, error, fetch, image, old_offset, orders};
+use crate::fixture::{
+    BILLING, Fixture, apply, delete, encode_at, error, fetch, group_id, image, old_offset, orders,
+};
 use kafka_coordination::group::GroupConfig;
 use kafka_coordination::group::offsets::OffsetToCommit;
-use kafka_coordination::wire::kafka_protocol::messages::ResponseKind;
+use kafka_coordination::wire::kafka_protocol::messages::{
+    ApiKey, OffsetFetchRequest, ResponseKind,
+};
 use kafka_coordination::wire::stored_groups::{StoredGroupsError, StoredGroupsOutput};
 use kafka_coordination::{Clock, ErrorCode, TopicId, WriteOutcome};
 use std::ops::Range;
@@ -95,6 +99,7 @@ fn offsets_that_cannot_be_stored_are_reported_and_the_others_are_imported() {
         old_offset(("billing", "orders", -1), 5),
         (group, with_id(2)),
         (&long, plain),
+        (group, OffsetToCommit { metadata: &long, ..plain }),
     ];
     let good =
         (group, OffsetToCommit { offset: 7, leader_epoch: Some(3), metadata: "m", ..with_id(1) });
@@ -105,6 +110,18 @@ fn offsets_that_cannot_be_stored_are_reported_and_the_others_are_imported() {
     let it = &response.groups[0].topics[0].partitions[0];
     assert_eq!((it.committed_offset, it.committed_leader_epoch), (7, 3));
     assert_eq!(it.metadata.as_deref(), Some("m"));
+}
+
+#[test]
+fn the_longest_metadata_that_is_imported_fits_an_old_version_of_offset_fetch() {
+    let mut host = awaiting_import(1 << 20);
+    let ((group, plain), metadata) = (old_offset(BILLING, 5), &*"m".repeat((1 << 15) - 1));
+    let offsets = [(group, OffsetToCommit { metadata, ..plain })];
+    assert_eq!(host.groups.import(offsets, &host.clock), Ok(Vec::new()));
+    let all = OffsetFetchRequest::default().with_group_id(group_id(group)).with_topics(None);
+    let response = host.call(encode_at(ApiKey::OffsetFetch, 5, all));
+    let ResponseKind::OffsetFetch(response) = response else { panic!() };
+    assert_eq!(response.topics[0].partitions[0].metadata.as_deref(), Some(metadata));
 }
 
 #[test]

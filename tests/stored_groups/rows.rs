@@ -1,29 +1,17 @@
 //! The promised format of the rows, and rows that are damaged.
 
+use crate::choices::Choices;
 use crate::consumer::join_group;
 use crate::events::warnings;
 use crate::fixture::{
-    BILLING, Fixture, MARKER_KEY, commit, encode, encode_at, group_id, image, join, orders,
+    BILLING, Fixture, MARKER_KEY, commit, encode, encode_at, group_id, image, join, orders, sample,
 };
 use crate::store::Rows;
+use crate::{edited_rows, seed};
 use kafka_coordination::WriteOutcome;
 use kafka_coordination::group::GroupConfig;
 use kafka_coordination::wire::kafka_protocol::messages::{ApiKey, ListGroupsRequest, ResponseKind};
 use kafka_coordination::wire::stored_groups::{StoredGroupsError, StoredGroupsOutput};
-
-/// A key and its row on each line, in hexadecimal. Never change this file.
-const SAMPLE: &str = include_str!("../released/stored_groups/rows.txt");
-
-fn sample() -> Rows {
-    let bytes = |hex: &str| {
-        (0..hex.len())
-            .step_by(2)
-            .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
-            .collect()
-    };
-    let lines = SAMPLE.lines().map(|line| line.split_once(' ').unwrap());
-    lines.map(|(key, row)| (bytes(key), bytes(row))).collect()
-}
 
 /// A host that has got `Load`.
 fn loading() -> Fixture {
@@ -32,7 +20,7 @@ fn loading() -> Fixture {
     host
 }
 
-fn states(host: &mut Fixture) -> Vec<String> {
+pub(crate) fn states(host: &mut Fixture) -> Vec<String> {
     let response = host.call(encode(ApiKey::ListGroups, ListGroupsRequest::default()));
     let ResponseKind::ListGroups(response) = response else { panic!() };
     let groups = response.groups.iter();
@@ -157,6 +145,24 @@ fn a_cut_or_damaged_row_fails_the_load_or_leaves_groups_that_work() {
         }
     }
     assert!(failed > 100 && served > 100, "{failed} {served}");
+}
+
+#[test]
+fn a_table_with_random_edits_fails_the_load_or_leaves_groups_that_work() {
+    let mut loads = [0; 2];
+    for seed in seed::seeds(200) {
+        let mut choices = Choices::new(seed);
+        let length = 4 * (1 + choices.below(6));
+        let mut byte = |_| {
+            let any = choices.below(256).try_into().unwrap();
+            choices.mostly(any, 4, &[0, 1, 2, 0x7f, 0xff])
+        };
+        let input: Vec<u8> = (0..length).map(&mut byte).collect();
+        println!("{input:?}");
+        loads[usize::from(edited_rows::check(&input))] += 1;
+    }
+    let [failed, served] = loads;
+    assert!(failed > 0 && served > 0, "{failed} {served}");
 }
 
 #[test]

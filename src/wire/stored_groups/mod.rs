@@ -1,5 +1,7 @@
 //! Consumer groups of both protocols, and their committed offsets, for a broker that has a table of keys.
 //!
+//! **A broker with transactions cannot use this module.** `docs/embedding.md` says what it takes.
+//!
 //! [`StoredGroups`] takes the frames of the group APIs, and returns frames to send and rows to store.
 //! The host (the broker that embeds this crate) needs no type of `kafka-protocol`. The guide
 //! `docs/modules/group.md` has the steps, and lists what the rest of the broker must provide.
@@ -61,11 +63,64 @@
 //! | --- | --- |
 //! | offsets that transactions commit (`TxnOffsetCommit`), streams groups or share groups | [`dispatch`](super::dispatch) and a [`GroupShard`], which keep the groups in a log |
 //! | a replicated `__consumer_offsets`, or throttle times in the responses | the same |
-//! | its own message types, no `std`, or its own table of offsets | the calls of a [`GroupCoordinator`](crate::group#what-the-host-does) |
+//! | no `std`, or its own table of offsets | the lower level: the calls of a [`GroupCoordinator`](crate::group#what-the-host-does) |
 //!
-//! The rows hold Kafka's records, so such a host can replay them, or append them to its log. They have
-//! the wall-clock time as the offset of the image, so a regular expression then finds new topics only at
-//! its group's periodic refresh.
+//! ## Moving the groups to a log
+//!
+//! Stop the broker, and append [the records of each row](#the-rows) to `__consumer_offsets` as one batch,
+//! in any order of the rows. The groups keep their members and offsets. If that topic has several
+//! partitions, a row belongs to the [`partition_of`](crate::partition_of) its
+//! [group's id](crate::group_record::GroupRecord::group_id).
+//!
+//! ```
+//! use kafka_coordination::Timestamp;
+//! use kafka_coordination::broker::GroupShard;
+//! use kafka_coordination::group::GroupConfig;
+//! use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
+//!
+//! /// A key and a value. A tombstone has no value.
+//! type Record<'a> = (&'a [u8], Option<&'a [u8]>);
+//!
+//! /// The records in a row. `None` if the row is damaged.
+//! fn records<'a>(key: &'a [u8], row: &'a [u8]) -> Option<Vec<Record<'a>>> {
+//!     let (length, rest) = row.split_first_chunk()?;
+//!     let (second, value) = rest.split_at_checked(u64::from_be_bytes(*length).try_into().ok()?)?;
+//!     let tombstone = (!second.is_empty()).then_some((second, None));
+//!     Some(tombstone.into_iter().chain([(key, Some(value))]).collect())
+//! }
+//!
+//! // The group "billing" has committed offset 42 for orders-0. The second row is the marker.
+//! let table: [(&[u8], &[u8]); 2] = [
+//!     (
+//!         b"\0\x01\0\x07billing\0\x06orders\0\0\0\0",
+//!         b"\0\0\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x2a\xff\xff\xff\xff\x01\0\0\0\0\0\0\0\0\0",
+//!     ),
+//!     (b"\xff\xff", b"\0\0\0\0\0\0\0\0\x01"),
+//! ];
+//! let (mut log, mut header) = (Vec::new(), BatchHeader::new(Timestamp::from_millis(1_000)));
+//! for (key, row) in table {
+//!     if key.starts_with(b"\xff") {
+//!         // Any other such row means an unfinished import, or the table of a later release.
+//!         assert_eq!((key, row), (&b"\xff\xff"[..], &b"\0\0\0\0\0\0\0\0\x01"[..]));
+//!         continue;
+//!     }
+//!     let records = records(key, row).ok_or("a damaged row")?;
+//!     log.push(encode_records(header, records.iter().copied())?);
+//!     header.base_offset += i64::try_from(records.len())?;
+//! }
+//!
+//! // Store and sync the log. Each start then replays it, as `docs/broker-layer.md` describes.
+//! let mut shard = GroupShard::new(GroupConfig::default(), 0);
+//! for batch in &log {
+//!     shard.replay(&RecordBatch::read(batch)?, &mut |_, _| None)?;
+//! }
+//! assert_eq!((shard.stats().offsets, shard.stats().skipped_records), (1, 0));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! A group's record says at which offset of the image its regular expressions were resolved. `StoredGroups`
+//! writes the wall-clock time there, which is higher than the offsets of most images. So after the move,
+//! such a group finds new topics only at its periodic refresh.
 //!
 //! # Mistakes that the crate does not see
 //!
@@ -76,6 +131,7 @@
 //! | stores a part of a write, or does not delete a key | After a restart, a partition can have two consumers or none, and deleted offsets return. |
 //! | loads while an earlier write can still take effect | That write can replace an acknowledged commit. |
 //! | leaves rows out of a load, loads a stale copy, or starts on a table that was lost | Committed offsets are lost, or older ones are imported. |
+//! | passes a new `StoredGroups` the rows that a closed one has asked for | It serves old offsets, though another broker has acknowledged later ones. |
 //! | has two `StoredGroups` for one group or one table, or leaves out [`close`](StoredGroups::close) | A partition can have two consumers. |
 //! | leaves out [`set_image`](StoredGroups::set_image) | New partitions get no consumer, and their commits fail. |
 //! | has other topic ids in `Metadata` than in the image | Consumers of KIP-848 read nothing. |
@@ -85,16 +141,16 @@
 //! # The rows
 //!
 //! Later releases read what this one stores. They also read the rows of each released version of the
-//! example `stored_groups`. To the host, keys and rows are opaque bytes. A key can exceed 64 KiB, if a
-//! client chooses such long ids.
+//! example `stored_groups`. A host needs this format only to [move its
+//! groups](#moving-the-groups-to-a-log). A key can exceed 64 KiB, if a client chooses such long ids.
 //!
 //! - A key is that of a [record of `__consumer_offsets`](crate::group_record). Its row has a length in
 //!   8 big-endian bytes, a second key of that length, and then the record's value.
 //! - The second key is empty, except in the row of a classic group that has just been downgraded. There
 //!   it is the key of [the tombstone](crate::group::GroupCoordinator::replay) to replay before the record.
 //! - The row of the key `FF FF` has 8 zeros, and then the byte 0 during an import, or 1 after it. It is
-//!   never deleted, so a table whose offsets have all expired is not taken for a new one. A table of
-//!   the released example gets this row with its next write.
+//!   never deleted, so a table whose offsets have all expired is not taken for a new one. A table that
+//!   has other rows but not this one gets it with its next write.
 //! - All other keys that begin with `FF`, and all other rows of that key, are reserved for later
 //!   releases. A load fails if it finds one.
 
@@ -123,8 +179,9 @@ use requests::Request;
 use rows::TableState;
 use storage::Phase;
 
-/// The first version of `Metadata` that tells clients the ids of topics.
-const METADATA_WITH_TOPIC_IDS: i16 = 10;
+/// The first version of `Metadata` that finds a topic by its id. Versions 10 and 11 only list the ids, so
+/// a consumer of KIP-848 fails when it looks up a topic that it was assigned.
+const METADATA_WITH_LOOKUP_BY_ID: i16 = 12;
 
 /// After this time, a call that the host owes causes a warning.
 const OVERDUE_MS: i64 = 10_000;
@@ -183,7 +240,8 @@ impl StoredGroups {
     ///
     /// - `image` has all topics, as [`set_image`](Self::set_image) describes.
     /// - `max_metadata_api_version` is the highest version of the `Metadata` request that the host
-    ///   serves. Below 10 clients learn no topic ids, so [`apis`](Self::apis) leaves out KIP-848.
+    ///   serves. Below 12 clients cannot look up a topic by its id, so [`apis`](Self::apis) leaves out
+    ///   KIP-848, and the versions of `OffsetCommit` and `OffsetFetch` that have topic ids.
     /// - `random` must be cryptographically secure. It yields the ids of members, and the
     ///   [hash seed](GroupConfig::with_hash_seed), which replaces that of `config`.
     ///
@@ -200,11 +258,11 @@ impl StoredGroups {
         if config.enables_other_group_types() {
             return Err(StoredGroupsError::GroupType);
         }
-        let has_topic_ids = max_metadata_api_version >= METADATA_WITH_TOPIC_IDS;
+        let has_topic_ids = max_metadata_api_version >= METADATA_WITH_LOOKUP_BY_ID;
         if !has_topic_ids {
             info!(
                 max_metadata_api_version,
-                "KIP-848 is off: it needs the topic ids of Metadata 10"
+                "KIP-848 is off: it needs Metadata 12, which finds topics by id"
             );
         }
         let config = config.with_hash_seed(random_bits(&mut random));
@@ -258,8 +316,8 @@ impl StoredGroups {
     /// `None`, after each other call and at [`next_deadline`](Self::next_deadline).
     ///
     /// At most one `Load`, `Import` or `Write` is under way. Meanwhile the host may go on with requests
-    /// and polls. Classic heartbeats then do not wait for the storage, but those of KIP-848 wait for each
-    /// earlier write.
+    /// and polls. As in Kafka, a heartbeat of either protocol waits for each earlier write, also for that
+    /// of another group.
     #[must_use = "the output is returned only once, and must be executed"]
     pub fn poll(&mut self, clock: &impl Clock) -> Option<StoredGroupsOutput> {
         let now = clock.monotonic();
@@ -288,9 +346,12 @@ impl StoredGroups {
     }
 
     /// Ends the groups on this broker, as before its lease runs out. Waiting and later requests get
-    /// `NOT_COORDINATOR`, and later results of the storage are ignored. Poll for those responses.
+    /// `NOT_COORDINATOR`, and this value ignores later results of the storage.
+    /// Poll for those responses.
     ///
-    /// To serve the groups again, create a new value. O(groups and members).
+    /// To serve the groups again, create a new value. **Never pass it the rows that were read for this
+    /// one.** It cannot tell that they are stale, and would serve offsets that another broker has since
+    /// replaced. So pass each result to the value that has asked for it. O(groups and members).
     pub fn close(&mut self, clock: &impl Clock) {
         self.enter(Phase::Closed, None);
         self.shard.coordinator().close(&mut self.inputs.env(clock));

@@ -4,6 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::StoredGroupsError;
+use crate::codec::check_string_len;
 use crate::group::GroupWrite;
 use crate::group::offsets::OffsetToCommit;
 use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue};
@@ -19,7 +20,7 @@ type Record<'a> = (&'a [u8], Option<&'a [u8]>);
 /// No key of a record begins with this byte, since the types of records are not negative.
 const RESERVED: u8 = 0xff;
 pub(super) const MARKER_KEY: &[u8] = &[RESERVED, 0xff];
-// These begin as all rows do, so that a copy of the released example skips them.
+// These begin as all rows do, so that a host that knows no marker row skips them.
 const IMPORTING_MARKER: &[u8] = b"\0\0\0\0\0\0\0\0\0";
 const READY_MARKER: &[u8] = b"\0\0\0\0\0\0\0\0\x01";
 
@@ -27,7 +28,7 @@ const READY_MARKER: &[u8] = b"\0\0\0\0\0\0\0\0\x01";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TableState {
     New,
-    /// Rows of the released example, which has no marker.
+    /// A table without the marker row, as early versions of the example `stored_groups` wrote it.
     Unmarked,
     Importing,
     Ready,
@@ -117,6 +118,8 @@ pub(super) fn encode_offset(
     let OffsetToCommit { topic, topic_id, partition, offset, leader_epoch, metadata } = committed;
     let view = image.topic_by_name(topic).filter(|it| topic_id.is_zero() || it.id() == topic_id)?;
     view.replicas(partition)?;
+    // The record could hold more, but `OffsetFetch` up to version 5 cannot, and Java rejects it.
+    check_string_len(metadata.as_bytes(), "metadata").ok()?;
     let (metadata, topic_id, expire_time) = (metadata.into(), view.id(), None);
     let value =
         OffsetCommitValue { offset, leader_epoch, metadata, commit_time, expire_time, topic_id };

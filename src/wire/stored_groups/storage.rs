@@ -154,7 +154,8 @@ impl StoredGroups {
     ///
     /// `Stored` releases the responses that wait for the write. After `NotStored` its changes are rolled
     /// back, and after `Unknown` the groups are loaded again. In both cases clients retry, though
-    /// librdkafka does so only a few times.
+    /// librdkafka does so only a few times. A large assignment or migration that is not stored is written
+    /// again only after five seconds.
     pub fn written(&mut self, write: RowWrite, outcome: WriteOutcome, clock: &impl Clock) {
         let RowWrite { changes, token } = write;
         match &self.phase {
