@@ -5,8 +5,11 @@
 //! stores no group, so after a restart the members join again. `main` plays two consumers.
 //!
 //! The broker must be the only coordinator of its groups. Groups of the consumer protocol (KIP-848)
-//! also need the broker's topics: see `examples/group`. This coordinator gets no topics, so your
-//! store must drop the offsets of a deleted one, or consumers skip records when it is created again.
+//! are not served. This coordinator gets no topics, so your store must drop the offsets of a deleted
+//! one, or consumers skip records when it is created again.
+//!
+//! This is the lower level. If your offsets can move, follow `docs/modules/group.md` instead:
+//! `StoredGroups` imports them, and serves both protocols.
 //!
 //! `cargo run --example membership`
 

@@ -1,3 +1,5 @@
+//! The lower level of `producer`, `ProducerStates`. Most hosts take `PartitionProducers` instead.
+//!
 //! A partition log across a crash: which of a producer's batches are appended, which are
 //! duplicates, which wait for a refused one, and how the producer state is rebuilt from a snapshot
 //! and the batches after it. A log without snapshots needs only `ProducerStates::replay`.

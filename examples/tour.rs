@@ -9,7 +9,9 @@
 #![allow(clippy::wildcard_imports, reason = "each function shows one module")]
 
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
-use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId};
+use kafka_coordination::{
+    ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId, WriteOutcome,
+};
 
 type Result<T> = core::result::Result<T, Box<dyn core::error::Error>>;
 /// What happens, and the outcome.
@@ -25,7 +27,7 @@ fn main() -> Result<()> {
 
 pub(crate) fn story() -> Result<Vec<String>> {
     let image = &mut ClusterImage::new();
-    let rows = [fetch(image)?, producer(), kraft()?, group(image)?, topology()?];
+    let rows = [fetch(image)?, producer()?, kraft()?, group(image)?, topology()?];
     let modules = ["fetch", "producer", "kraft", "group", "topology"].into_iter().zip(rows);
     let line = |module, (event, outcome)| format!("{module:<9} {event:<54} {outcome}");
     Ok(modules.flat_map(|(name, rows)| rows.into_iter().map(move |row| line(name, row))).collect())
@@ -80,42 +82,42 @@ fn fetch(image: &mut ClusterImage) -> Result<Rows> {
     ])
 }
 
-fn producer() -> Rows {
+fn producer() -> Result<Rows> {
+    use WriteOutcome::{NotStored, Stored};
     use kafka_coordination::producer::*;
-    let (mut states, mut end_offset) = (ProducerStates::new(ProducerConfig::recommended()), 0);
-    let mut try_produce = |base_sequence, is_disk_full| {
-        let batch = ProducerBatch {
-            producer_id: 1,
-            producer_epoch: 0,
-            base_offset: end_offset,
-            last_offset: end_offset + 9,
-            content: Content::Data { base_sequence, max_timestamp: TIME, is_transactional: false },
-            position: None,
-        };
-        states.check_order(&batch, TIME)?;
-        let mut append = states.append(Origin::Client);
-        if let ProducerVerdict::Duplicate(original) = append.push(&batch)? {
-            return Ok(format!("already at offset {}", original.first_offset()));
+    let (connection, mut producers) = (ProducerConnection::new(), PartitionProducers::new(1));
+    // The log is empty, so there is nothing to replay.
+    let (replay, mut end_offset) = (producers.begin_load(0, TIME)?, 0);
+    producers.finish_load(replay, end_offset)?;
+    let mut try_produce = |bytes: Vec<u8>, outcome| {
+        match producers.begin_write(connection.check(bytes)?, end_offset, TIME)? {
+            BatchDecision::Write(write) => {
+                // The log stores `write.bytes()` here, with this outcome.
+                let offsets = producers.finish_write(write, outcome, TIME)?;
+                end_offset = offsets.end;
+                Ok(format!("written at offset {}", offsets.start))
+            }
+            BatchDecision::Duplicate(offsets) => Ok(format!("already at offset {}", offsets.start)),
+            BatchDecision::Busy(_) => unreachable!("each write is finished at once"),
         }
-        if is_disk_full {
-            return Err(states.refuse(&batch, ErrorCode::KafkaStorageError, TIME));
+    };
+    let mut produce = |base_sequence, outcome| -> Result<String> {
+        let header = BatchHeader::new(TIME);
+        let header = BatchHeader { producer_id: 1, producer_epoch: 0, base_sequence, ..header };
+        match try_produce(encode_records(header, [(&b"key"[..], None); 10])?, outcome) {
+            Err(BatchRejection::Respond(code)) => Ok(code.to_string()),
+            result => Ok(result?),
         }
-        end_offset += 10; // The log writes the batch.
-        append.commit(TIME);
-        Ok(format!("written at offset {}", batch.base_offset))
     };
-    let mut produce = |base_sequence, is_disk_full| {
-        try_produce(base_sequence, is_disk_full).unwrap_or_else(|error| error.code().to_string())
-    };
-    let (first, second) = (produce(0, true), produce(10, false));
-    let [.., sixth] = [0, 10, 20, 30, 40, 50].map(|sequence| produce(sequence, false));
-    vec![
+    let (first, second) = (produce(0, NotStored)?, produce(10, Stored)?);
+    let [.., sixth] = [0, 10, 20, 30, 40, 50].map(|sequence| produce(sequence, Stored));
+    Ok(vec![
         ("the disk is full at the first batch of ten records", first),
         ("the second batch must not overtake it", second),
-        ("the client sends both again, and four more", sixth),
-        ("a retry of the second", produce(10, false)),
-        ("a retry of the first, which has left the window of 5", produce(0, false)),
-    ]
+        ("the client sends both again, and four more", sixth?),
+        ("a retry of the second", produce(10, Stored)?),
+        ("a retry of the first, which has left the window of 5", produce(0, Stored)?),
+    ])
 }
 
 fn kraft() -> Result<Rows> {

@@ -5,7 +5,8 @@
 //! the producer retries, and a `read_committed` consumer finds all three records:
 //! `cargo run -p kafka-coordination-tour --bin transaction`.
 //!
-//! No group coordinator takes part. `examples/exactly_once.rs` commits offsets in transactions.
+//! This is the lower level. A broker with transactions follows `docs/broker-layer.md` instead.
+//! No group coordinator takes part. `examples/broker_layer` commits offsets in transactions.
 //! The clock stands still, so this host leaves out `handle_timeout`, and would never abort an
 //! abandoned transaction. Its partitions have no producer state, so they would store a retry twice.
 

@@ -44,54 +44,54 @@
 //!
 //! # Where to start
 //!
-//! **One module**, in a broker that you have. Each of these works alone, and needs no feature. The
-//! guide `docs/one-module.md` in the crate's source has the steps in their order.
+//! **Before you write code, read the table in `docs/embedding.md`**, in the crate's source. It gives
+//! each kind of broker one way in, with its guide, its features and its example. Most take one of these:
 //!
-//! - [`producer`]: idempotent producers. A batch that a client sends again is stored once.
+//! - [`wire::standalone`] has one type that is a whole broker on one node, with producers, transactions
+//!   and groups. Its host only moves bytes, to sockets and to storage.
+//! - The [`broker`] layer is for a broker with logs of its own that has or wants transactions, or
+//!   Kafka's replication. It connects partition logs to the coordinators of groups and of transactions.
+//!   [`wire::dispatch`] serves their requests from raw frames, so it works beside any codec.
+//! - [`PartitionProducers`](producer::PartitionProducers) and [`StoredGroups`] add idempotent producers
+//!   and consumer groups to a broker that **will have no transactions**.
+//!
+//! Any broker that lacks them can add these modules, whose steps are in `docs/one-module.md`:
+//!
 //! - [`fetch`]: fetch sessions, which list only the partitions that have changed (KIP-227).
-//! - [`group`]: consumer groups of both protocols, and their committed offsets. Topic hashes decide
-//!   when a change of the metadata rebalances a group (KIP-1101). With the feature `wire`,
-//!   `wire::stored_groups` serves them from frames and a table of keys.
-//! - [`kraft`]: the leader and the voters of the metadata quorum (KIP-853).
+//! - [`kraft`]: the leader and the voters of the metadata quorum (KIP-853). The package
+//!   `kafka-coordination-quorum` runs it as a node, with files and sockets.
 //! - [`topology`]: which topology description of a streams group is stored, despite crashes
 //!   (KIP-1331).
-//!
-//! **A whole broker.** [`wire::standalone`], with the feature `wire`, has one type that is a broker
-//! with producers, transactions and groups. Its host only moves bytes, to sockets and to storage.
-//! The guide is `docs/whole-broker.md`.
-//!
-//! **The `broker` layer**, for a broker with replicas, or with locks and logs of its own. [`broker`]
-//! connects partition logs to the coordinators of groups and of [transactions](transaction).
-//! [`wire::dispatch`] serves their requests, `Produce` and `Fetch` included. It takes raw frames,
-//! so it works beside any codec. The guide is `docs/broker-layer.md`.
 //!
 //! In each case, install a subscriber of the crate `tracing`. When this crate sees that its host has
 //! left out a call or made a wrong one, it logs a warning whose field `host_must` says what to do.
 //!
 #![cfg_attr(not(feature = "wire"), doc = "[`wire::dispatch`]: #features")]
 #![cfg_attr(not(feature = "wire"), doc = "[`wire::standalone`]: #features")]
+#![cfg_attr(not(feature = "wire"), doc = "[`StoredGroups`]: #features")]
+#![cfg_attr(feature = "wire", doc = "[`StoredGroups`]: wire::stored_groups::StoredGroups")]
 //!
 //! # The state machines
 //!
-//! Each state machine is also useful alone. Its module page has a runnable example, with fixed
-//! times and [`SeededRandom`] in place of a broker's clock and secure random generator.
+//! The page of each module has a runnable example, with fixed times and
+//! [`SeededRandom`] in place of a broker's clock and secure random generator.
 //!
 //! | module | decides | start at |
 //! | --- | --- | --- |
 //! | [`fetch`] | which partitions a fetch reads and which its response includes; fetch sessions and their eviction; the client side of a session | [`FetchCache`](fetch::FetchCache) |
-//! | [`producer`] | whether a batch is new, a duplicate or invalid; open transactions, the last stable offset, producer expiration, snapshots | [`ProducerStates`](producer::ProducerStates) |
+//! | [`producer`] | whether a batch is new, a duplicate or invalid; open transactions, the last stable offset, producer expiration, snapshots | [`PartitionProducers`](producer::PartitionProducers), or with transactions [`PartitionLog`](broker::PartitionLog). Lower level: [`ProducerStates`](producer::ProducerStates) |
 //! | [`log`] | when a segment rolls; its offset and time indexes; what retention deletes and compaction keeps | [`Segment`](log::Segment), [`CleaningPlan`](log::CleaningPlan) |
 //! | [`kraft`] | the voters, the leader and the high watermark of the metadata quorum | [`Replica`](kraft::Replica) |
-//! | [`group`] | the members of classic, consumer, streams and share groups, their assignments and committed offsets, and when a metadata change rebalances a group | [`GroupCoordinator`](group::GroupCoordinator) |
+//! | [`group`] | the members of classic, consumer, streams and share groups, their assignments and committed offsets, and when a metadata change rebalances a group | [`StoredGroups`], or with transactions [`GroupShard`](broker::GroupShard). Lower level: [`GroupCoordinator`](group::GroupCoordinator) |
 //! | [`topology`] | the stored topology epoch of a streams group, despite crashes and concurrent requests | [`TopologyManager`](topology::TopologyManager) |
-//! | [`transaction`] | which transaction a producer is in, how it ends, and which partitions still need its marker | [`TransactionCoordinator`](transaction::TransactionCoordinator) |
+//! | [`transaction`] | which transaction a producer is in, how it ends, and which partitions still need its marker | [`TransactionShard`](broker::TransactionShard). Lower level: [`TransactionCoordinator`](transaction::TransactionCoordinator) |
 #![cfg_attr(
     feature = "cluster",
     doc = "| [`lifecycle`] | when a broker registers, is unfenced and may shut down | [`BrokerLifecycle`](lifecycle::BrokerLifecycle) |"
 )]
 #![cfg_attr(
     feature = "cluster",
-    doc = "| [`partition`] | the high watermark, the ISR, when a write is acknowledged, and what a follower appends or truncates | [`ReplicaManager`](partition::ReplicaManager) |"
+    doc = "| [`partition`] | the high watermark, the ISR, when a write is acknowledged, and what a follower appends or truncates | [`Replication`](broker::Replication). Lower level: [`ReplicaManager`](partition::ReplicaManager) |"
 )]
 #![cfg_attr(
     feature = "access",
@@ -147,8 +147,11 @@
 //!    fetch, reads its logs, and finishes the fetch ([`fetch`]). The crate decides on a refresh of
 //!    a group's metadata, and the host writes the group's record and commits the refresh
 //!    ([`group`]). The decision is an owned value that may be sent to another thread. Dropping it
-//!    changes nothing, except that a fetch session keeps the partitions that the request listed
-//!    ([`fetch::FetchContext`]). The [`HeldAppend`](producer::HeldAppend) that
+//!    changes nothing, unless its docs say so. For example, a dropped
+//!    [`BatchWrite`](producer::BatchWrite) forces a load, a dropped
+//!    [`ClientBatch`](producer::ClientBatch) can close its connection, and a fetch session keeps the
+//!    partitions that the request listed ([`fetch::FetchContext`]). The
+//!    [`HeldAppend`](producer::HeldAppend) that
 //!    [`append`](producer::ProducerStates::append) returns is not owned: it borrows the state.
 //!    [`begin`](producer::ProducerStates::begin) returns its owned twin.
 //! 3. **Effects**: where several I/Os have to happen in an order. The host passes in requests, the
@@ -157,8 +160,9 @@
 //!    [`group::GroupCoordinator`], [`transaction`], [`topology`]). A coordinator's response to a
 //!    request with a [`RequestId`] is always an effect, even an immediate error.
 //!
-//! A call that is rejected changes nothing, with two exceptions: `producer` remembers a batch that
-//! it refuses or holds back, and a push that gets `PushError::Busy` can start a backoff.
+//! A call that is rejected changes nothing, with two exceptions. The types of `producer` remember a
+//! failed batch, so that no later one overtakes it, and its partition can need a load afterwards. A push
+//! that gets `PushError::Busy` can start a backoff.
 //!
 //! No input from a peer, a file or metadata causes a panic
 //! or an overflow, or takes memory without a bound. Fetch sessions take up to 12 times the bytes of
@@ -170,9 +174,8 @@
 //!
 //! # State in external storage
 //!
-//! A broker on an object store can take [`wire::standalone`], which keeps all its state there. A host
-//! that keeps state in the rows of a database calls the decision logic directly, as pure
-//! functions: [`fetch::inclusion`], [`fetch::retention`], [`producer::judge`],
+//! The lowest level has the decision logic as pure functions, for state in the rows of a database:
+//! [`fetch::inclusion`], [`fetch::retention`], [`producer::judge`],
 //! [`transaction::decide_end`], [`group::reconcile`], [`group::TopicHasher`], [`topology::mark`].
 //! The whole state of a state machine can also be exported and imported:
 //! [`fetch::FetchCache::export`], [`producer::ProducerStates::export`],

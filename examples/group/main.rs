@@ -1,3 +1,5 @@
+//! The lower level of `group`, `GroupCoordinator`. Most hosts take `StoredGroups` instead.
+//!
 //! Two consumers of one group, with a vector as the log. The host (the broker that embeds the
 //! coordinator) restarts, and then the consumers migrate one by one from the classic protocol to
 //! the consumer protocol (KIP-848). Then the topic gets a partition, which changes its hash and so

@@ -1,6 +1,10 @@
 //! Groups: their members, assignments and committed offsets, and when a change of the cluster must
 //! rebalance a group.
 //!
+//! Start at `wire::stored_groups::StoredGroups`, whose guide is `docs/modules/group.md`. A broker with
+//! transactions takes a [`GroupShard`](crate::broker::GroupShard) instead: see `docs/embedding.md`.
+//! This page is about the lower level, on which both are built.
+//!
 //! A group is rebalanced when the [hash of its topics](#topics-of-groups) changes (KIP-1101):
 //!
 //! ```
@@ -44,9 +48,9 @@
 //! (the broker that embeds this crate) passes in requests, the time, and the results of appends; it
 //! [polls](GroupCoordinator::poll) outputs, and executes them in order.
 //!
-//! Most hosts need none of these calls. `wire::stored_groups` makes them for a broker that has a table
-//! of keys, and `docs/modules/group.md` is its guide. On the `broker` layer, a
-//! [`GroupShard`](crate::broker::GroupShard) makes most of them. Other hosts start at [`GroupCoordinator`].
+//! An async host can keep outputs across an `await`. A [`GroupEnv`] is not `Send`, so make one for each
+//! call. The results of `describe` and `list` borrow the coordinator, so turn them into responses before
+//! you release its lock.
 //!
 //! A broker that keeps committed offsets in a store of its own can take only the membership from the
 //! coordinator, and needs no log for it. Copy `examples/membership.rs` of the repository: it has the
