@@ -11,6 +11,7 @@ mod docs;
 mod fetches;
 pub(crate) mod host;
 mod hosts;
+mod linked_producer;
 mod own_image;
 mod producer;
 mod quorum;
