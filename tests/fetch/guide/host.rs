@@ -35,6 +35,8 @@ struct Fetched {
     /// The epoch and its end offset, for a follower that has to truncate its log.
     diverging_epoch: Option<(i32, i64)>,
     records: Vec<u8>,
+    /// Whether `max_bytes` has kept a further batch out.
+    is_limited: bool,
 }
 
 enum Progress {
@@ -97,10 +99,11 @@ fn poll<L: Log>(
         partitions.push((it.topic_id, it.topic.cloned(), (it.partition, result)));
     }
 
+    // With a backlog, a limit could keep each response below `min_bytes`.
+    let can_grow = |it: &Fetched| it.diverging_epoch.is_none() && !it.is_limited;
     // A context with an error has no partitions.
-    let is_plain = |read: &Read| read.as_ref().is_ok_and(|it| it.diverging_epoch.is_none());
-    let may_wait =
-        context.partition_count() > 0 && partitions.iter().all(|(.., it)| is_plain(&it.1));
+    let may_wait = context.partition_count() > 0
+        && partitions.iter().all(|(.., it)| it.1.as_ref().is_ok_and(can_grow));
     if may_wait && size < request.min_bytes.min(request.max_bytes) && now < request.deadline {
         return Progress::Wait(context);
     }

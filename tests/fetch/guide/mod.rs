@@ -74,6 +74,7 @@ impl Log for Partition {
             aborted_transactions: Vec::new(),
             diverging_epoch,
             records: records.collect(),
+            is_limited: self.storage == Storage::Ready && (offset..end).count() > count,
         })
     }
 }
@@ -89,6 +90,7 @@ struct Fetcher {
     version: i16,
     replica_id: i32,
     read_committed: bool,
+    min_bytes: usize,
     max_bytes: usize,
     session: FetcherSession,
     /// The topic that it knows.
@@ -117,6 +119,7 @@ impl Run {
             version,
             replica_id: [-1, -1, 2][random.random_range(0..3)],
             read_committed: random.random_ratio(1, 3),
+            min_bytes: 1,
             max_bytes: [1, 6 * RECORD_BYTES, 1 << 20][random.random_range(0..3)],
             session: FetcherSession::new(seed),
             generation: 1,
@@ -293,7 +296,7 @@ impl Fetcher {
             session: plan.metadata(),
             replica_id,
             read_committed,
-            min_bytes: 1,
+            min_bytes: self.min_bytes,
             max_bytes,
             deadline: now.saturating_add(MAX_WAIT_MS),
             partitions: partitions.collect(),
@@ -341,4 +344,17 @@ fn the_guides_host_serves_a_topic_that_it_learns_of_after_the_fetcher() {
     run.broker.logs.as_mut().unwrap()[0].end = 1;
     run.fetch(false);
     assert_eq!(run.fetcher.offsets, [1, 0, 0]);
+}
+
+#[test]
+fn the_guides_host_waits_for_min_bytes_only_until_a_limit_keeps_a_record_out() {
+    // A partition's limit is four records.
+    for (backlog, consumed) in [(4, 0), (5, 4)] {
+        let mut run = Run::new(0, 13);
+        run.fetcher.min_bytes = 5 * RECORD_BYTES;
+        run.fetcher.max_bytes = 1 << 20;
+        run.broker.logs.as_mut().unwrap()[0].end = backlog;
+        run.fetch(false);
+        assert_eq!(run.fetcher.offsets, [consumed, 0, 0]);
+    }
 }
