@@ -89,16 +89,17 @@ impl Log {
     // ]
 
     /// Reads whole batches, from the one that contains `offset`. The first batch of a response may
-    /// exceed `max_bytes`, or a large one would stall its consumer.
-    fn read(&self, offset: i64, max_bytes: usize, is_first: bool) -> Bytes {
+    /// exceed `max_bytes`, or a large one would stall its consumer. Also returns whether that limit has
+    /// kept a batch out.
+    fn read(&self, offset: i64, max_bytes: usize, is_first: bool) -> (Bytes, bool) {
         let mut records = Vec::new();
         for (_, batch) in self.batches.range(offset + 1..) {
             if records.len() + batch.len() > max_bytes && !(is_first && records.is_empty()) {
-                break;
+                return (records.into(), true);
             }
             records.extend_from_slice(batch);
         }
-        records.into()
+        (records.into(), false)
     }
 
     /// The offset and the timestamp for `ListOffsets`: an end of the log, or the first record at or
@@ -167,7 +168,10 @@ impl Broker {
         // [
         let batch = connection.check(bytes)?;
         if !(0..PARTITIONS).contains(&index) {
-            return Err(batch.reject(ErrorCode::UnknownTopicOrPartition));
+            return Err(PartitionProducers::refuse_missing(
+                batch,
+                ErrorCode::UnknownTopicOrPartition,
+            ));
         }
         let log = self.logs.entry((topic.clone(), index)).or_default();
         let now = self.clock.timestamp();
@@ -293,6 +297,7 @@ fn fetch(shared: &SharedBroker, request: &FetchRequest, version: i16) -> FetchRe
         // [
         let Broker { sessions, logs, names, .. } = &mut *broker;
         let (mut reads, mut fetched, mut size) = (Vec::new(), Vec::new(), 0);
+        let mut has_backlog = false;
         for requested in sessions.visit(&context) {
             let data = PartitionData::default().with_partition_index(requested.partition);
             let topic = requested.topic.cloned().unwrap_or_else(|| name(""));
@@ -318,11 +323,12 @@ fn fetch(shared: &SharedBroker, request: &FetchRequest, version: i16) -> FetchRe
                 }
             };
             let room = byte_count(request.max_bytes).saturating_sub(size);
-            let records =
+            let (records, is_limited) =
                 log.read(offset, room.min(byte_count(requested.params.max_bytes)), size == 0);
             size += records.len();
+            has_backlog |= is_limited;
             let read = PartitionRead::new(requested.slot, log.end, 0);
-            reads.push(if records.is_empty() && offset < log.end {
+            reads.push(if records.is_empty() && is_limited {
                 // A byte limit has withheld the records.
                 read.with_revisit()
             } else {
@@ -336,7 +342,9 @@ fn fetch(shared: &SharedBroker, request: &FetchRequest, version: i16) -> FetchRe
         let may_wait = context.partition_count() > 0 && reads.iter().all(|it| it.error().is_none());
         // ]
         let time_left = deadline.saturating_duration_since(Instant::now());
-        if may_wait && size < byte_count(request.min_bytes) && !time_left.is_zero() {
+        // With a backlog, a limit could keep each response below `min_bytes`.
+        if may_wait && !has_backlog && size < byte_count(request.min_bytes) && !time_left.is_zero()
+        {
             broker =
                 shared.1.wait_timeout(broker, time_left).unwrap_or_else(PoisonError::into_inner).0;
             continue;
@@ -600,11 +608,11 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_partition_gives_an_error_or_closes_the_connection_of_an_idempotent_producer() {
+    fn a_missing_partition_gives_an_error() {
         let broker = &mut Broker::default();
         let unknown = BatchRejection::Respond(ErrorCode::UnknownTopicOrPartition);
         assert_eq!(append(broker, PARTITIONS, batch(-1, 0)), Err(unknown));
-        assert_eq!(append(broker, PARTITIONS, batch(7, 0)), Err(BatchRejection::Close));
+        assert_eq!(append(broker, PARTITIONS, batch(7, 0)), Err(unknown));
     }
 
     #[test]
@@ -641,17 +649,21 @@ mod tests {
         assert_eq!(log.list_offset(-3), Err(ErrorCode::UnsupportedVersion));
     }
 
-    /// Sends a fetch that may wait for an hour. Returns its error, and those of its partitions.
+    /// Sends a fetch that may wait for an hour, and whose limit for a partition is 0. Partition 1 has
+    /// two batches. Returns its error, and those of its partitions.
     fn fetch_errors(session_epoch: i32, offsets: &[(i32, i64)]) -> (i16, Vec<i16>) {
         let mut broker = Broker::default();
         create(&mut broker, "orders");
+        for _ in 0..2 {
+            append(&mut broker, 1, batch(-1, 0)).unwrap();
+        }
         let partitions = offsets.iter().map(|&(partition, offset)| {
             FetchPartition::default().with_partition(partition).with_fetch_offset(offset)
         });
         let topic = FetchTopic::default().with_topic(messages::TopicName("orders".into()));
         let request = FetchRequest::default()
             .with_max_wait_ms(3_600_000)
-            .with_min_bytes(1)
+            .with_min_bytes(1_000)
             .with_session_epoch(session_epoch)
             .with_topics(vec![topic.with_partitions(partitions.collect())]);
         let (sender, receiver) = std::sync::mpsc::channel();
@@ -660,6 +672,11 @@ mod tests {
         let response = receiver.recv_timeout(Duration::from_secs(60)).expect("the fetch waits");
         let partitions = response.responses.iter().flat_map(|it| &it.partitions);
         (response.error_code, partitions.map(|it| it.error_code).collect())
+    }
+
+    #[test]
+    fn a_fetch_does_not_wait_once_a_limit_has_kept_a_batch_out() {
+        assert_eq!(fetch_errors(0, &[(1, 0)]), (0, vec![0]));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //!
 //! It follows the steps of `docs/modules/producer.md`, with these differences:
 //!
-//! - Of step 2, only the `ProducerConnection` remains, and steps 3 and 6 fall away: no node has state
+//! - Of step 2, only the `ProducerConnection` remains, and step 3 falls away: no node has state
 //!   to load, and every node may write to every partition.
 //! - In step 4, `judge` takes the place of `begin_write`. A batch and its producer's entry are written
 //!   in one database transaction, so a crash keeps both or neither.

@@ -155,7 +155,8 @@ impl Log {
     }
 
     /// Reads whole batches, from the one that contains `offset`. The first batch of a response may
-    /// exceed `max_bytes`, or a large one would stall its consumer.
+    /// exceed `max_bytes`, or a large one would stall its consumer. Also returns whether that limit has
+    /// kept a batch out.
     pub(crate) fn read(
         &mut self,
         store: &Store,
@@ -163,7 +164,7 @@ impl Log {
         max_bytes: usize,
         is_first: bool,
         now: Timestamp,
-    ) -> Result<Vec<u8>, ErrorCode> {
+    ) -> Result<(Vec<u8>, bool), ErrorCode> {
         // An earlier broker may have gone on writing. After an error, its consumer would start anew.
         if offset >= self.end
             && store.contains(&self.object_name(self.end)).map_err(storage_error)?
@@ -177,11 +178,11 @@ impl Log {
         for (_, name) in self.objects.range(offset + 1..) {
             let batch = read_batch(store, name).map_err(storage_error)?;
             if records.len() + batch.len() > max_bytes && !(is_first && records.is_empty()) {
-                break;
+                return Ok((records, true));
             }
             records.extend(batch);
         }
-        Ok(records)
+        Ok((records, false))
     }
 
     /// The offset and the timestamp for `ListOffsets`: an end of the log, or the first record at or

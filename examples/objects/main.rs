@@ -24,7 +24,7 @@ use kafka_coordination::fetch::{
     CacheConfig, FetchCache, FetchMetadata, FetchParams, FetchRequest, PartitionRead,
     PartitionRequest, response_topics,
 };
-use kafka_coordination::producer::{BatchRejection, ProducerConnection};
+use kafka_coordination::producer::{BatchRejection, PartitionProducers, ProducerConnection};
 use kafka_coordination::{Clock, ErrorCode, SystemClock, TopicId};
 // ]
 use log::{Log, Store};
@@ -105,7 +105,7 @@ impl Broker {
         let batch = connection.check(bytes)?;
         let mut log = match self.log(topic, partition) {
             Ok(log) => log.lock_owned().await,
-            Err(code) => return Err(batch.reject(code)),
+            Err(code) => return Err(PartitionProducers::refuse_missing(batch, code)),
         };
         // ]
         // No `await` lies inside an append, so nothing can cancel its put.
@@ -184,6 +184,7 @@ impl Broker {
             append_signal.mark_unchanged();
             // [
             let (mut reads, mut fetched, mut size) = (Vec::new(), Vec::new(), 0);
+            let mut has_backlog = false;
             for (slot, topic, partition, params) in &partitions {
                 let (offset, now) = (params.fetch_offset, self.clock.timestamp());
                 let room =
@@ -191,13 +192,14 @@ impl Broker {
                 let result = self.with_log(topic, *partition, |log| {
                     Ok((log.read(&self.store, offset, room, size == 0, now)?, log.end))
                 });
-                let (read, records) = match result.await {
-                    Ok((records, end)) => (PartitionRead::new(*slot, end, 0), records),
-                    Err(error) => (PartitionRead::failed(*slot, error), Vec::new()),
+                let (read, (records, is_limited)) = match result.await {
+                    Ok((found, end)) => (PartitionRead::new(*slot, end, 0), found),
+                    Err(error) => (PartitionRead::failed(*slot, error), (Vec::new(), false)),
                 };
                 size += records.len();
+                has_backlog |= is_limited;
                 let (error, end) = (read.error(), read.high_watermark());
-                reads.push(if error.is_none() && records.is_empty() && offset < end {
+                reads.push(if records.is_empty() && is_limited {
                     // A byte limit has withheld the records.
                     read.with_revisit()
                 } else {
@@ -210,7 +212,9 @@ impl Broker {
             let may_wait =
                 context.partition_count() > 0 && reads.iter().all(|it| it.error().is_none());
             // ]
+            // With a backlog, a limit could keep each response below `min_bytes`.
             if !may_wait
+                || has_backlog
                 || size >= min_bytes
                 || timeout_at(deadline, append_signal.changed()).await.is_err()
             {

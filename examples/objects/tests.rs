@@ -95,8 +95,19 @@ impl Client {
 
     /// Sends a fetch that may wait for an hour. Returns its error code, and those of its partitions.
     fn fetch(&mut self, session: (i32, i32), offsets: &[(i32, i64)]) -> (i16, Vec<i16>) {
+        self.fetch_within(1..1 << 20, session, offsets)
+    }
+
+    /// The same with `min_bytes` and `max_bytes`.
+    fn fetch_within(
+        &mut self,
+        bytes: std::ops::Range<i32>,
+        session: (i32, i32),
+        offsets: &[(i32, i64)],
+    ) -> (i16, Vec<i16>) {
         let mut request = Writer::default();
-        request.i32(-1).i32(3_600_000).i32(1).i32(1 << 20).put([0]).i32(session.0).i32(session.1);
+        request.i32(-1).i32(3_600_000).i32(bytes.start).i32(bytes.end);
+        request.put([0]).i32(session.0).i32(session.1);
         request.topics(&vec![("orders".into(), offsets.into())], |it, &(partition, offset)| {
             it.i32(partition).i64(offset).i64(-1).i32(1 << 20);
         });
@@ -175,13 +186,13 @@ fn the_control_batch_of_a_client_is_not_stored() {
 }
 
 #[test]
-fn a_missing_partition_gives_an_error_or_closes_the_connection_of_an_idempotent_producer() {
+fn a_missing_partition_gives_an_error() {
     let directory = TempDirectory::new();
     let server = Server::start(&directory);
     let unknown = Some((ErrorCode::UnknownTopicOrPartition.code(), -1));
     for (topic, partition) in [("orders", 999), ("orders", 3), ("orders", -1), ("./orders", 0)] {
         assert_eq!(server.connect().produce_to(topic, partition, &batch(-1, 0)), unknown);
-        assert_eq!(server.connect().produce_to(topic, partition, &batch(7, 0)), None);
+        assert_eq!(server.connect().produce_to(topic, partition, &batch(7, 0)), unknown);
     }
     assert_eq!(Store(directory.0.clone()).list("").unwrap(), ["start-0"]);
 }
@@ -202,6 +213,16 @@ fn a_fetch_does_not_wait_with_an_error_or_without_partitions() {
 }
 
 #[test]
+fn a_fetch_does_not_wait_once_a_limit_has_kept_a_batch_out() {
+    let directory = TempDirectory::new();
+    let server = Server::start(&directory);
+    let mut client = server.connect();
+    assert_eq!([0, 1].map(|it| client.produce(&batch(7, it))), [Some((0, 0)), Some((0, 1))]);
+    let one_batch = i32::try_from(batch(7, 0).len()).unwrap();
+    assert_eq!(client.fetch_within(one_batch + 1..one_batch + 2, (0, -1), &[(0, 0)]), (0, vec![0]));
+}
+
+#[test]
 fn a_put_with_an_unknown_outcome_holds_back_only_its_producer_in_its_partition() {
     let directory = TempDirectory::new();
     let server = Server::start(&directory);
@@ -211,8 +232,8 @@ fn a_put_with_an_unknown_outcome_holds_back_only_its_producer_in_its_partition()
     // Another broker takes the name of the next object.
     let other = [&1_i64.to_be_bytes(), &batch(-1, 0)[8..]].concat();
     std::fs::write(directory.0.join(SECOND_OBJECT), other).unwrap();
-    let refused = Some((ErrorCode::NotLeaderOrFollower.code(), -1));
-    assert_eq!([0, 1].map(|it| client.produce(&batch(8, it))), [refused; 2]);
+    let timed_out = Some((ErrorCode::RequestTimedOut.code(), -1));
+    assert_eq!([0, 1].map(|it| client.produce(&batch(8, it))), [timed_out; 2]);
     assert_eq!(client.produce_to("orders", 1, &batch(8, 0)), Some((0, 0)));
     assert_eq!(client.produce(&batch(7, 1)), Some((0, 2)));
     assert_eq!([0, 1].map(|it| client.produce(&batch(8, it))), [Some((0, 3)), Some((0, 4))]);

@@ -188,7 +188,7 @@ impl<T> CombinedWrite<T> {
     }
 
     /// Drops a write whose outcome is unknown. Returns the values of the batches that have no
-    /// result. O(batches).
+    /// result. Respond to them with `REQUEST_TIMED_OUT`, since they may be stored. O(batches).
     pub fn abandon(self) -> Vec<T> {
         self.waiting.into_iter().map(|(request, _)| request).collect()
     }

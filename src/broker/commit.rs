@@ -32,6 +32,9 @@ impl Appended {
     ///
     /// Poll at once, and whenever the log's high watermark or leader epoch has changed, or the log
     /// has been recovered.
+    ///
+    /// Clients take that error for "not stored". So after a write with an unknown outcome, respond to a
+    /// `Produce` with `REQUEST_TIMED_OUT` instead, as `wire::dispatch` does.
     pub fn poll(&self, log: &PartitionLog) -> Option<Result<(), ErrorCode>> {
         self.epoch.poll(log, self.offsets.end)
     }

@@ -38,7 +38,8 @@ pub enum WriteStart {
 /// 50 ms. A [`CombinedWrite`](super::CombinedWrite) carries all that wait. The storage must give the
 /// records of a batch consecutive offsets.
 ///
-/// If the outcome of the write is unknown, drop this value, as a cancelled future does. The log then
+/// If the outcome of the write is unknown, drop this value, as a cancelled future does. Respond to a
+/// `Produce` with `REQUEST_TIMED_OUT`, from which clients learn that the batch may be stored. The log then
 /// [needs recovery](PartitionLog::needs_recovery), and refuses all appends. Recover it once the
 /// write can no longer reach the storage. If the batch is there, its retry is a duplicate. The new
 /// log knows neither of the write nor of the old log's [refusals](crate::producer#refusals). So close

@@ -7,7 +7,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
-use super::refusals::{BatchSequence, Refusal};
+use super::refusals::{BatchSequence, MAX_REFUSALS, Refusal};
 use crate::codec::{BatchHeader, RecordBatch, RecordBatchError};
 use crate::error_code::ErrorCode;
 use crate::events::{info, warn};
@@ -36,8 +36,18 @@ pub enum BatchRejection {
 /// failure. Once it is dropped, those of its batches that have a producer id are rejected.
 #[derive(Debug, Default)]
 pub struct ProducerConnection {
-    /// Whether a batch has failed that no partition remembers, so that the next could overtake it.
-    has_gap: Arc<AtomicBool>,
+    failures: Arc<Failures>,
+}
+
+/// The failures of a connection's batches that no partition remembers. No flag is ever cleared.
+#[derive(Debug, Default)]
+struct Failures {
+    /// Whether a batch has failed that the next could overtake, so that none may be stored any more.
+    has_gap: AtomicBool,
+    /// Whether a batch was refused for a missing partition. Which one that was is not known.
+    missed_partition: AtomicBool,
+    /// Whether the sequence 0 can follow such a batch.
+    missed_before_zero: AtomicBool,
 }
 
 impl ProducerConnection {
@@ -61,7 +71,7 @@ impl ProducerConnection {
             info!(%error, "batch refused");
             // The producer id of a damaged batch may be damaged too, so it decides nothing.
             if error.code().is_retriable() {
-                self.has_gap.store(true, Ordering::SeqCst);
+                self.failures.has_gap.store(true, Ordering::SeqCst);
             }
             BatchRejection::Respond(error.code())
         })?;
@@ -69,7 +79,7 @@ impl ProducerConnection {
         if header.is_control {
             return Err(BatchRejection::Respond(ErrorCode::InvalidRecord));
         }
-        let turn = Turn((header.producer_id >= 0).then(|| Arc::clone(&self.has_gap)));
+        let turn = Turn((header.producer_id >= 0).then(|| Arc::clone(&self.failures)));
         turn.check()?;
         Ok(ClientBatch { bytes, header, turn })
     }
@@ -77,7 +87,7 @@ impl ProducerConnection {
 
 impl Drop for ProducerConnection {
     fn drop(&mut self) {
-        self.has_gap.store(true, Ordering::SeqCst);
+        self.failures.has_gap.store(true, Ordering::SeqCst);
     }
 }
 
@@ -90,9 +100,10 @@ fn read_client_header(bytes: &[u8]) -> Result<BatchHeader, RecordBatchError> {
 
 /// A batch that has passed [`ProducerConnection::check`]. It borrows nothing.
 ///
-/// Pass it to [`begin_write`](super::PartitionProducers::begin_write), or to
-/// [`refuse`](super::PartitionProducers::refuse). If a batch with a producer id is dropped instead,
-/// the next one of its connection gets [`Close`](BatchRejection::Close).
+/// Pass it to [`begin_write`](super::PartitionProducers::begin_write), to
+/// [`refuse`](super::PartitionProducers::refuse), or to
+/// [`refuse_missing`](super::PartitionProducers::refuse_missing). If a batch with a producer id is
+/// dropped instead, the next one of its connection gets [`Close`](BatchRejection::Close).
 #[derive(Debug)]
 #[must_use = "a batch that is dropped closes its connection"]
 pub struct ClientBatch {
@@ -107,12 +118,13 @@ impl ClientBatch {
         RecordBatch::from_parts(self.header, &self.bytes)
     }
 
-    /// Rejects the batch without a partition, as with `UNKNOWN_TOPIC_OR_PARTITION`. O(1).
+    /// Rejects the batch in a host that calls [`judge`](super::judge). A host of
+    /// [`PartitionProducers`](super::PartitionProducers) calls its `refuse` or `refuse_missing`
+    /// instead, which are remembered. O(1).
     ///
-    /// Nothing can remember that. So if clients retry after `code`, and the batch has a producer id,
+    /// Nothing remembers this call. So if clients retry after `code`, and the batch has a producer id,
     /// the result is [`Close`](BatchRejection::Close). That holds up the client's other partitions
-    /// too. After any other code, a new producer's next batch can overtake this one. So call
-    /// [`refuse`](super::PartitionProducers::refuse) if you have the partition.
+    /// too. After any other code, a new producer's next batch can overtake this one.
     pub fn reject(self, code: ErrorCode) -> BatchRejection {
         let code = error_or_unknown(code);
         if code.is_retriable() && self.turn.0.is_some() {
@@ -127,6 +139,25 @@ impl ClientBatch {
     /// calls [`judge`](super::judge) in place of
     /// [`begin_write`](super::PartitionProducers::begin_write). O(1).
     pub fn mark_stored_after_judge(self) {
+        if self.turn.has(|it| &it.missed_partition) {
+            // Only `begin_write` keeps the order after that call. The turn's gap closes the connection.
+            warn!(
+                host_must = "ClientBatch::reject",
+                "A host of judge has called refuse_missing. A batch may have overtaken another."
+            );
+            return;
+        }
+        self.turn.end();
+    }
+
+    /// Lets each partition know that it may be the one that this batch has missed.
+    pub(super) fn miss_partition(self) {
+        if let Some(failures) = &self.turn.0 {
+            failures.missed_partition.store(true, Ordering::SeqCst);
+            if BatchSequence::of_header(&self.header).is_some_and(BatchSequence::precedes_zero) {
+                failures.missed_before_zero.store(true, Ordering::SeqCst);
+            }
+        }
         self.turn.end();
     }
 }
@@ -146,7 +177,7 @@ pub(super) fn error_or_unknown(code: ErrorCode) -> ErrorCode {
 /// A batch's place in the order of its connection, if it has a producer id. Unless it is
 /// [ended](Self::end), dropping it leaves a gap. So each path that forgets a batch is safe.
 #[derive(Debug)]
-pub(super) struct Turn(Option<Arc<AtomicBool>>);
+pub(super) struct Turn(Option<Arc<Failures>>);
 
 impl Turn {
     /// Identifies the connection, for as long as a turn of it exists.
@@ -154,8 +185,18 @@ impl Turn {
         self.0.as_ref().map(|it| Arc::as_ptr(it).addr())
     }
 
+    fn has(&self, flag: impl Fn(&Failures) -> &AtomicBool) -> bool {
+        self.0.as_ref().is_some_and(|it| flag(it).load(Ordering::SeqCst))
+    }
+
     fn has_gap(&self) -> bool {
-        self.0.as_ref().is_some_and(|it| it.load(Ordering::SeqCst))
+        self.has(|it| &it.has_gap)
+    }
+
+    /// Whether `batch` may have been sent behind one that has missed its partition.
+    pub(super) fn may_follow_missed(&self, batch: BatchSequence) -> bool {
+        // A producer's first batch for a healthy partition must not cost a retry.
+        self.has(|it| if batch.is_zero() { &it.missed_before_zero } else { &it.missed_partition })
     }
 
     /// Fails if the batch may follow a gap.
@@ -175,48 +216,54 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        if let Some(has_gap) = &self.0 {
-            has_gap.store(true, Ordering::SeqCst);
+        if let Some(failures) = &self.0 {
+            failures.has_gap.store(true, Ordering::SeqCst);
         }
     }
 }
 
-/// The last batch that a partition has refused on each connection, with any error. The producer state
-/// keeps only retriable refusals, and only until the log has their batch, which a truncation can take
-/// away again. If the partition is dropped, these turns leave their gaps.
+/// The last batch that a partition has refused for each producer of each connection, with any error.
+/// The producer state keeps only retriable refusals, and only until the log has their batch, which a
+/// truncation can take away again. If the partition is dropped, these turns leave their gaps.
+///
+/// `wire::dispatch::ProduceOrder` has the same rule, and keeps it in the connection, since it reads
+/// each batch's partition from the request. A `ProducerConnection` sees only a batch's bytes, and needs
+/// no `wire`, so here the partition keeps it. `tests/producer/guide/overtaking.rs` drives both.
 #[derive(Debug, Default)]
 pub(super) struct RefusedTurns {
-    /// By their address.
-    turns: BTreeMap<usize, (Turn, Refusal)>,
+    /// By their address and their producer id.
+    turns: BTreeMap<(usize, i64), (Turn, Refusal)>,
     /// The length at which closed connections are removed.
     prune_at: usize,
 }
 
 impl RefusedTurns {
-    /// Amortised O(log connections).
+    /// Amortised O(log turns), and O(turns of the connection) for a further producer.
     pub(super) fn insert(&mut self, turn: Turn, refusal: Refusal) {
         let Some(address) = turn.address() else { return };
         if self.turns.len() >= self.prune_at {
             self.turns.retain(|_, (turn, _)| !turn.has_gap());
             self.prune_at = 2 * self.turns.len();
         }
-        if let Some((earlier, _)) = self.turns.insert(address, (turn, refusal)) {
+        let key = (address, refusal.batch.producer_id);
+        if let Some((earlier, _)) = self.turns.insert(key, (turn, refusal)) {
             earlier.end();
+        } else if self.turns.range((address, 0)..=(address, i64::MAX)).count() > MAX_REFUSALS {
+            // A client chooses its producer ids. The turn leaves a gap, which closes its connection.
+            self.turns.remove(&key);
         }
     }
 
-    /// Whether `batch` was sent behind its producer's refused batch on this connection, and is no retry.
-    pub(super) fn precedes(&self, turn: &Turn, batch: BatchSequence) -> bool {
-        let refused = turn.address().and_then(|it| self.turns.get(&it)).map(|(_, it)| it.batch);
-        refused.is_some_and(|it| it.producer_id == batch.producer_id && batch.follows(it))
+    /// The producer's last batch on the connection of `turn`, if that was refused.
+    pub(super) fn previous(&self, turn: &Turn, producer_id: i64) -> Option<BatchSequence> {
+        self.turns.get(&(turn.address()?, producer_id)).map(|(_, it)| it.batch)
     }
 
     /// Forgets a producer's refusal once a further batch on that connection is in order. The refusal
     /// would otherwise hold the producer back after retention has deleted its batches.
     pub(super) fn remove(&mut self, next: &Turn, producer_id: i64) {
         if let Some(address) = next.address()
-            && self.turns.get(&address).is_some_and(|(_, it)| it.batch.producer_id == producer_id)
-            && let Some((turn, _)) = self.turns.remove(&address)
+            && let Some((turn, _)) = self.turns.remove(&(address, producer_id))
         {
             turn.end();
         }

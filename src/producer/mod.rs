@@ -5,6 +5,9 @@
 //! partition, and a [`ProducerConnection`] for each socket. A batch's bytes go in, and a decision
 //! comes out.
 //!
+//! **These types reject transactional batches.** A broker that has or wants transactions takes [the
+//! `broker` layer](crate::broker) instead. The table in `docs/embedding.md` has each broker's way.
+//!
 //! ```
 //! use kafka_coordination::producer::{
 //!     BatchDecision, BatchHeader, BatchRejection, PartitionProducers, ProducerConnection,
@@ -49,7 +52,7 @@
 //! # The lower level
 //!
 //! The rest of this page is about [`ProducerStates`], on which those types are built. A host needs
-//! it for snapshots, for transactions, or for storage that assigns offsets, and keeps one instance
+//! it for snapshots, or for storage that assigns offsets, and keeps one instance
 //! for each partition log, on leaders and followers. The instance decides whether a batch is new, a
 //! duplicate, or invalid because of a sequence gap, a fenced epoch or an unverified transaction. It
 //! tracks the open transactions, which determine the last stable offset. It expires idle producers.

@@ -13,8 +13,9 @@ use super::config::{ProducerConfig, ProducerConfigError};
 use super::connection::{BatchRejection, ClientBatch, RefusedTurns, Turn, error_or_unknown};
 use super::entry::ProducerEntry;
 use super::load::{PartitionProducersError, ProducerReplay};
-use super::refusals::{BatchSequence, Refusal};
+use super::refusals::{BatchSequence, Refusal, leaves_gap};
 use super::states::ProducerStates;
+use super::stats::ProducerStats;
 use super::validation::{FirstSequence, ProducerAppendError, ProducerVerdict};
 use crate::codec::{RecordBatch, RecordBatchError, set_offset_and_epoch};
 use crate::error_code::ErrorCode;
@@ -26,6 +27,9 @@ use crate::write_outcome::WriteOutcome;
 const EXPIRY_INTERVAL_MS: i64 = 600_000;
 /// The error for a failed write, and for each batch until the next load. Clients retry after it.
 const STORAGE_ERROR: ErrorCode = ErrorCode::KafkaStorageError;
+/// The error for a write that may be stored. After most others, clients take the batch for not stored,
+/// and franz-go gives its sequences to other records, which would count as duplicates.
+const UNKNOWN_OUTCOME: ErrorCode = ErrorCode::RequestTimedOut;
 /// The error for a batch that has come before its turn. All clients retry after it.
 const TOO_EARLY: ErrorCode = ErrorCode::NotEnoughReplicas;
 
@@ -37,8 +41,8 @@ const TOO_EARLY: ErrorCode = ErrorCode::NotEnoughReplicas;
 /// overtakes them. If it is dropped, each connection whose last batch it has refused is closed at its
 /// next one.
 ///
-/// **It serves no transactions**, and rejects their batches with `INVALID_TXN_STATE`. A host with
-/// transactions changes to [`PartitionLog`](crate::broker::PartitionLog), and its log stays as it is.
+/// **It serves no transactions**, and rejects their batches with `INVALID_TXN_STATE`. A host that has or
+/// wants transactions takes [the `broker` layer](crate::broker) instead.
 /// Snapshots, and storage that assigns offsets, need [`ProducerStates`].
 ///
 /// # Mistakes of a host
@@ -48,10 +52,11 @@ const TOO_EARLY: ErrorCode = ErrorCode::NotEnoughReplicas;
 /// | mistake | result |
 /// | --- | --- |
 /// | A producer id is assigned twice, as after a restart. | The second producer's batches count as duplicates, and are lost. |
-/// | Each request gets a new [`ProducerConnection`](super::ProducerConnection), a batch gets a retriable error before its `check`, or a connection's batches for one partition change their order. | A new producer's next batch overtakes the failed one, and librdkafka reports both as delivered. |
+/// | Each request gets a new [`ProducerConnection`](super::ProducerConnection), a batch gets a retriable error before its `check`, `refuse_missing` is called for a partition that has its value, or a connection's batches for one partition change their order. | A new producer's next batch overtakes the failed one, and librdkafka reports both as delivered. |
 /// | A write is reported as `Stored`, and is lost while its connection stays open. | Its records are lost. |
 /// | A write is reported as `NotStored`, and takes effect without moving the end offset that the host passes. | Its retry is stored twice. |
 /// | A write lands after the next load has begun, as that of a cancelled task can. | It overwrites an acknowledged batch, or its retry is stored twice. |
+/// | Compaction removes a producer's last batch, and keeps an earlier one. It must keep that batch, even if it is empty. | A load restores an old sequence, and librdkafka fails fatally. |
 /// | A load replays a batch that is torn or not durable, as after a crash or a failed sync. | Its retry is acknowledged as a duplicate, and its records are lost. |
 /// | The log joins or splits batches. | After a load, a retry matches no batch. The client fails, or stores it twice. |
 /// | A response that waits for replication is sent after a truncation or a change of the leader. | Records that are gone are acknowledged, or overtaken. |
@@ -97,15 +102,16 @@ pub enum BatchDecision {
     /// later batch of its connection. A host that holds a lock through each write never gets this.
     ///
     /// If its producer's next batch is passed first, that one gets `NOT_ENOUGH_REPLICAS`, and the
-    /// client retries. Nothing keeps the order of batches without a producer id.
+    /// client retries. That does not help behind a batch that was too large or has missed its
+    /// partition, and nothing keeps the order of batches without a producer id.
     Busy(ClientBatch),
 }
 
 /// The permit for one write to a partition's log. It borrows nothing.
 ///
-/// Dropping it counts as [`WriteOutcome::Unknown`]. But the write of a cancelled task can still land
-/// after the next load, and overwrite an acknowledged batch. So write in a task that is never
-/// cancelled.
+/// Dropping it counts as [`WriteOutcome::Unknown`], so a response to its batch must be
+/// `REQUEST_TIMED_OUT`. But the write of a cancelled task can still land after the next load, and
+/// overwrite an acknowledged batch. So write in a task that is never cancelled.
 #[derive(Debug)]
 #[must_use = "pass it to `finish_write`, or the partition has to be loaded again"]
 pub struct BatchWrite {
@@ -211,7 +217,8 @@ impl PartitionProducers {
     /// `OUT_OF_ORDER_SEQUENCE_NUMBER`, `INVALID_PRODUCER_EPOCH`, `INVALID_RECORD` or
     /// `INVALID_TXN_STATE` for a wrong batch. `KAFKA_STORAGE_ERROR` unless the partition is loaded up
     /// to `end_offset`. The error of a [refused](Self::refuse) batch that this one would overtake,
-    /// or `NOT_ENOUGH_REPLICAS` if that error is not retriable.
+    /// or `NOT_ENOUGH_REPLICAS` if that error is not retriable or [its partition was
+    /// missing](Self::refuse_missing).
     pub fn begin_write(
         &mut self,
         batch: ClientBatch,
@@ -231,11 +238,8 @@ impl PartitionProducers {
             Err(_) => return Err(self.refuse(batch, STORAGE_ERROR, now)),
         }
         let (batch, bytes, turn) = self.admit(batch, end_offset, now)?;
-        // An unknown producer may begin at any sequence, so only its connection shows the gap. The
-        // client may split the refused batch, or repeat this one in a new epoch.
         if let Some(sequence) = BatchSequence::of_batch(&batch)
-            && self.refused_turns.precedes(&turn, sequence)
-            && self.states.table.get(batch.producer_id).is_none()
+            && self.may_overtake(&batch, sequence, &turn)
         {
             return Err(self.reject(&batch, turn, sequence.held_back(TOO_EARLY), now));
         }
@@ -295,15 +299,33 @@ impl PartitionProducers {
     ///
     /// After [`Unknown`](WriteOutcome::Unknown), the partition [needs a load](Self::needs_load).
     ///
+    /// Deviation: Kafka responds with `KAFKA_STORAGE_ERROR` also if the batch may be stored.
+    ///
+    /// # Syncing several writes together
+    /// [`Stored`](WriteOutcome::Stored) means durable, which takes a sync for each batch. Only here may a
+    /// host report it before the sync. It then loses acknowledged records unless it keeps all these rules:
+    ///
+    /// 1. It holds all responses and reads until the sync, also the response to a
+    ///    [`Duplicate`](BatchDecision::Duplicate).
+    /// 2. After a failed sync it cuts the log back to the last successful one, makes that cut durable,
+    ///    closes the connections whose responses it holds, and loads the partition again.
+    /// 3. It serves no later request of those connections, not even one that it has already read. The
+    ///    load may forget the producer, whose next batch would then overtake the one that was cut.
+    /// 4. A start syncs the log before it loads. If the process may have ended between a failed sync
+    ///    and its cut, a further sync does not suffice: see [`begin_load`](Self::begin_load).
+    ///
     /// # Errors
-    /// `KAFKA_STORAGE_ERROR` unless the write is stored: the batch is [refused](Self::refuse). Below
-    /// version 4 of `Produce`, clients do not know that code, so send `NOT_LEADER_OR_FOLLOWER`.
+    /// Unless the write is stored, the batch is [refused](Self::refuse). After `Unknown` it gets
+    /// `REQUEST_TIMED_OUT`, from which clients learn that it may be stored. After `NotStored` it gets
+    /// `KAFKA_STORAGE_ERROR`. Below version 4 of `Produce`, clients do not know that code, so send
+    /// `NOT_LEADER_OR_FOLLOWER` in its place.
     pub fn finish_write(
         &mut self,
         write: BatchWrite,
         outcome: WriteOutcome,
         now: Timestamp,
     ) -> Result<Range<i64>, BatchRejection> {
+        let code = if outcome == WriteOutcome::NotStored { STORAGE_ERROR } else { UNKNOWN_OUTCOME };
         let Some(PendingWrite { append, client }) =
             self.write.take_if(|_| Arc::ptr_eq(&write.permit, &self.permit))
         else {
@@ -312,7 +334,7 @@ impl PartitionProducers {
                 host_must = "keep one PartitionProducers for each partition",
                 "A write was finished by a value that has not begun it, and counts as failed."
             );
-            return Err(BatchRejection::Respond(STORAGE_ERROR));
+            return Err(BatchRejection::Respond(code));
         };
         if outcome == WriteOutcome::Stored && self.states.commit(append, now).is_ok() {
             match client {
@@ -330,20 +352,22 @@ impl PartitionProducers {
             );
             self.unload(now);
         }
-        Err(self.refuse_write(client, now))
+        Err(self.refuse_write(client, code, now))
     }
 
     /// Rejects a batch for a reason of the host, as on a follower or while the partition is offline.
     /// If clients retry after `code`, the producer's later batches get it too, until this one is
-    /// stored. The connection's other partitions go on. O(log refusals).
+    /// stored. If the client gives it up instead, that hold lasts [up to a minute](super#refusals). The
+    /// connection's other partitions go on. O(log refusals).
     ///
     /// After any other code, such as `MESSAGE_TOO_LARGE`, Java's client may split the batch and send
     /// it again (KAFKA-8350). So if the producer is unknown, its later batches on this connection get
     /// `NOT_ENOUGH_REPLICAS`, until it retries one or begins a new epoch.
     ///
     /// The result is [`Close`](BatchRejection::Close) only if the connection has had a failure that
-    /// no partition remembers, or beyond [the limit](super#refusals) of 1,024 refused producers. That
-    /// limit bounds the memory, and only a close keeps a forgotten batch from being overtaken.
+    /// no partition remembers, or beyond the limit on refused producers. That is 1,024, or
+    /// [the limit on producers](Self::set_producers_max) if it is lower. It bounds the memory, and only
+    /// a close keeps a forgotten batch from being overtaken.
     pub fn refuse(
         &mut self,
         batch: ClientBatch,
@@ -358,6 +382,23 @@ impl PartitionProducers {
             }
             Err(rejection) => rejection,
         }
+    }
+
+    /// Rejects a batch for a partition of which the host has no value, as with
+    /// `UNKNOWN_TOPIC_OR_PARTITION`. The result is always a response, so the connection's other
+    /// partitions go on. O(1).
+    ///
+    /// That partition may appear before the next batch in flight arrives. So from now on, a batch on
+    /// this connection gets `NOT_ENOUGH_REPLICAS` from [`begin_write`](Self::begin_write) unless it is its
+    /// producer's first or next in its partition, a duplicate, or a retry. That costs one retry to a
+    /// producer that has expired, or whose topic was created again.
+    ///
+    /// **If you have the partition's value, call its [`refuse`](Self::refuse).** It would otherwise
+    /// miss a retry, and could take the next batch for one. A host of [`judge`](super::judge) calls
+    /// [`reject`](ClientBatch::reject).
+    pub fn refuse_missing(batch: ClientBatch, code: ErrorCode) -> BatchRejection {
+        batch.miss_partition();
+        BatchRejection::Respond(error_or_unknown(code))
     }
 
     /// Removes the producers that have expired, and returns their number. Writes do that every ten
@@ -391,13 +432,34 @@ impl PartitionProducers {
     }
 
     /// Sets the [limit on producers](ProducerConfig::with_producers_max): 100,000 by default, which
-    /// take about 20 MB. Beyond it, those that have been idle for longest are evicted.
+    /// take about 20 MB. Beyond it, those that have been idle for longest are evicted. Below 1,024, it
+    /// also limits the producers that can be [refused](Self::refuse) without closing a connection.
     ///
     /// # Errors
     /// [`ProducerConfigError::OutOfRange`] for 0.
     pub fn set_producers_max(&mut self, producers: u32) -> Result<(), ProducerConfigError> {
         self.states.reconfigure(self.states.config.clone().with_producers_max(producers)?);
         Ok(())
+    }
+
+    /// The producers by ascending id, as [`ProducerStates::producers`] lists them: the response to
+    /// `DescribeProducers`. A write counts once it is finished. O(n log n).
+    ///
+    /// # Errors
+    /// [`NotLoaded`](PartitionProducersError::NotLoaded), since the list could lack producers.
+    #[doc(alias = "activeProducers")]
+    pub fn producers(
+        &self,
+    ) -> Result<impl Iterator<Item = (i64, &ProducerEntry)>, PartitionProducersError> {
+        if self.phase != Phase::Loaded || self.needs_load() {
+            return Err(PartitionProducersError::NotLoaded);
+        }
+        Ok(self.states.producers())
+    }
+
+    /// Returns the gauges. They are 0 during a load. O(1).
+    pub fn stats(&self) -> ProducerStats {
+        self.states.stats()
     }
 
     fn is_permit_out(&self) -> bool {
@@ -474,6 +536,23 @@ impl PartitionProducers {
         }
     }
 
+    /// Whether a batch may have been sent behind a failed one of which only its connection knows.
+    fn may_overtake(&self, batch: &ProducerBatch, sequence: BatchSequence, turn: &Turn) -> bool {
+        let entry = || self.states.table.get(batch.producer_id);
+        match self.refused_turns.previous(turn, batch.producer_id) {
+            // Clients retry from their oldest batch.
+            Some(previous) if !sequence.follows(previous) => false,
+            // For a known producer's gap, `OUT_OF_ORDER_SEQUENCE_NUMBER` would start a new epoch, which
+            // repeats the batches that may be stored.
+            _ if turn.may_follow_missed(sequence) => {
+                entry().is_none_or(|it| leaves_gap(Some(it), batch))
+            }
+            // An unknown producer may begin at any sequence. Its client may split the refused batch, or
+            // repeat this one in a new epoch.
+            previous => previous.is_some() && entry().is_none(),
+        }
+    }
+
     /// Takes a batch apart, unless it would overtake an earlier one.
     fn admit(
         &mut self,
@@ -516,10 +595,11 @@ impl PartitionProducers {
     fn refuse_write(
         &mut self,
         client: Option<(ProducerBatch, Turn)>,
+        code: ErrorCode,
         now: Timestamp,
     ) -> BatchRejection {
-        let Some((batch, turn)) = client else { return BatchRejection::Respond(STORAGE_ERROR) };
-        let error = self.states.refuse(&batch, STORAGE_ERROR, now);
+        let Some((batch, turn)) = client else { return BatchRejection::Respond(code) };
+        let error = self.states.refuse(&batch, code, now);
         self.reject(&batch, turn, error, now)
     }
 
@@ -528,7 +608,7 @@ impl PartitionProducers {
         self.replace_states(ProducerStates::new(self.states.config.clone()));
         self.phase = Phase::Unloaded;
         if let Some(dropped) = self.write.take() {
-            let _nobody_waits = self.refuse_write(dropped.client, now);
+            let _nobody_waits = self.refuse_write(dropped.client, UNKNOWN_OUTCOME, now);
         }
     }
 

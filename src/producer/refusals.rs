@@ -22,7 +22,7 @@ const HOLD_MS: i64 = 60_000;
 /// When a refusal ends at the latest. Its time may be that of the start of a slow write.
 const MAX_AGE_MS: i64 = 300_000;
 /// For how many producers a log remembers refusals.
-const MAX_REFUSALS: usize = 1024;
+pub(super) const MAX_REFUSALS: usize = 1024;
 /// The key of the refusals that a log had no room for. No producer has this id.
 const ANY_PRODUCER: i64 = -1;
 
@@ -67,6 +67,15 @@ impl BatchSequence {
     /// epoch, so only the first batch of that epoch has none before it.
     pub(crate) fn follows(self, previous: Self) -> bool {
         previous.precedes(self) || (self.has_later_epoch(previous) && self.sequence > 0)
+    }
+
+    pub(super) const fn is_zero(self) -> bool {
+        self.sequence == 0
+    }
+
+    /// Whether a later batch of its epoch can have the sequence 0, since sequences wrap around.
+    pub(super) fn precedes_zero(self) -> bool {
+        self.precedes(Self { sequence: 0, ..self })
     }
 
     pub(crate) const fn has_later_epoch(self, other: Self) -> bool {
@@ -420,7 +429,7 @@ impl ProducerStates {
 }
 
 /// Whether the batch is neither a duplicate nor known to be its producer's next.
-fn leaves_gap(entry: Option<&ProducerEntry>, batch: &ProducerBatch) -> bool {
+pub(super) fn leaves_gap(entry: Option<&ProducerEntry>, batch: &ProducerBatch) -> bool {
     let strict = Circumstances {
         verify: Verify::Off,
         first_sequence: FirstSequence::Zero,

@@ -5,7 +5,7 @@ use super::states::ProducerStates;
 use super::transactions::UnreplicatedTransaction;
 use super::verification::Verification;
 
-/// The gauges of a [`ProducerStates`].
+/// The gauges of a [`PartitionProducers`](super::PartitionProducers) or a [`ProducerStates`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProducerStats {

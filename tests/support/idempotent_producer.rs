@@ -1,6 +1,6 @@
-//! An idempotent producer without transactions, which behaves as librdkafka 2.15 or as Java's client
-//! 4.4 does, and the check of what it has reported to its application. A simulation moves its
-//! requests over connections that keep their order.
+//! An idempotent producer without transactions, which behaves as librdkafka 2.15, Java's client 4.4
+//! or franz-go 1.22.0 does, and the check of what it has reported to its application. A simulation
+//! moves its requests over connections that keep their order.
 //!
 //! | | librdkafka | Java |
 //! | --- | --- | --- |
@@ -19,6 +19,12 @@
 //! A new epoch gives new sequences to batches that may be stored already, so a broker must not
 //! provoke one.
 //!
+//! franz-go has a batch of each partition in a request, and pipelines only after a success. It acts
+//! only on the response for its oldest batch, and repeats that batch until it gets one. If the batch
+//! then expires or fails, it gives up the whole partition's, and **uses their sequences again**. It keeps
+//! a batch that has got `REQUEST_TIMED_OUT`. The model also keeps one whose response was lost, and looks
+//! at each batch. franz-go 1.22.0 does neither, and no broker can prevent the loss that follows.
+//!
 //! The model never sends a batch that is five or more ahead of a partition's oldest. Java's client
 //! can, since it limits only each connection. No broker then recognizes a retry of the oldest.
 
@@ -34,6 +40,7 @@ const RETRY_BACKOFF_MS: i64 = 100;
 pub(crate) enum Library {
     Librdkafka,
     Java,
+    FranzGo,
 }
 
 impl Library {
@@ -41,7 +48,7 @@ impl Library {
     pub(crate) const fn produce_version(self) -> i16 {
         match self {
             Self::Librdkafka => 10,
-            Self::Java => 13,
+            Self::Java | Self::FranzGo => 13,
         }
     }
 
@@ -50,6 +57,7 @@ impl Library {
         use ErrorCode as E;
         match self {
             Self::Java => error.is_retriable(),
+            Self::FranzGo => error.is_retriable() && error != E::CorruptMessage,
             Self::Librdkafka => matches!(
                 error,
                 E::KafkaStorageError
@@ -114,6 +122,8 @@ struct Batch {
     is_renumbered: bool,
     /// Whether an attempt has ended with an unknown outcome.
     may_be_stored: bool,
+    /// Whether the client knows that.
+    is_unsure: bool,
     /// Whether this is the producer's first batch, and a later one went to another broker while it
     /// was in flight.
     is_overtaken: bool,
@@ -138,6 +148,7 @@ fn sequence_after(sequence: i32, records: &Range<usize>) -> i32 {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Partition {
     batches: Vec<Batch>,
     epoch: i16,
@@ -146,6 +157,8 @@ struct Partition {
     acknowledged: i32,
     /// librdkafka sends nothing until no batch of the partition is in flight.
     is_draining: bool,
+    /// franz-go: whether the last response was a success.
+    may_pipeline: bool,
     /// Java: the sequence after a retry that has expired. It sends no new batch meanwhile.
     unresolved: Option<i32>,
     needs_new_epoch: bool,
@@ -189,6 +202,7 @@ impl Partition {
         let mut in_flight = self.batches[oldest..].iter().filter_map(Batch::broker);
         let is_ready = match library {
             Library::Librdkafka => in_flight.all(|it| it == broker && !self.is_draining),
+            Library::FranzGo => in_flight.all(|it| it == broker && self.may_pipeline),
             Library::Java if batch.sequence.is_some() => index == oldest,
             Library::Java => {
                 self.unresolved.is_none() && (self.epoch == epoch || !self.has_pending_sequence())
@@ -216,7 +230,25 @@ impl Partition {
         (batch.records.clone(), batch.sequence.unwrap())
     }
 
+    /// franz-go gives all batches up, and its next one has the sequence of the oldest.
+    fn give_up_all(&mut self, state: State) {
+        let oldest = self.batches.iter().find(|it| it.is_pending()).unwrap();
+        let may_fail = oldest.may_fail;
+        self.next_sequence = oldest.sequence.unwrap_or(self.next_sequence);
+        for batch in self.pending() {
+            batch.state = state;
+            batch.may_fail |= may_fail;
+        }
+    }
+
     fn expire(&mut self, library: Library, now: i64) {
+        if library == Library::FranzGo {
+            let is_due = self.pending().next().is_some_and(|it| it.deadline <= now);
+            if is_due && self.pending().all(|it| it.broker().is_none() && !it.is_unsure) {
+                self.give_up_all(State::Expired);
+            }
+            return;
+        }
         for batch in self.batches.iter_mut().filter(|it| it.is_pending() && it.deadline <= now) {
             match library {
                 Library::Librdkafka if batch.broker().is_some() => continue,
@@ -225,7 +257,7 @@ impl Partition {
                     let end = batch.sequence.map(|it| sequence_after(it, &batch.records));
                     self.unresolved = self.unresolved.max(end);
                 }
-                Library::Java => {}
+                Library::Java | Library::FranzGo => {}
             }
             batch.state = State::Expired;
             self.has_given_up |= library == Library::Librdkafka || batch.sequence.is_some();
@@ -291,6 +323,9 @@ impl Partition {
     fn complete(&mut self, library: Library, attempt: &Attempt, error: ErrorCode, now: i64) {
         use ErrorCode as E;
         let index = self.batches.iter().position(|it| it.records == attempt.records).unwrap();
+        if library == Library::FranzGo {
+            return self.complete_in_franz_go(index, error, now);
+        }
         let is_renumbered = std::mem::take(&mut self.batches[index].is_renumbered);
         let is_retried = match error {
             E::None => return self.succeed(library, index, attempt),
@@ -319,6 +354,27 @@ impl Partition {
             batch.state = State::Failed(error);
             self.has_given_up = true;
             self.needs_new_epoch = true;
+        }
+    }
+
+    fn complete_in_franz_go(&mut self, index: usize, error: ErrorCode, now: i64) {
+        use ErrorCode as E;
+        let is_oldest = self.batches.iter().position(Batch::is_pending) == Some(index);
+        let batch = &mut self.batches[index];
+        if !batch.is_pending() {
+            return;
+        }
+        self.may_pipeline = is_oldest && error == E::None;
+        batch.is_unsure |= matches!(
+            error,
+            E::None | E::NetworkException | E::NotEnoughReplicasAfterAppend | E::RequestTimedOut
+        );
+        if self.may_pipeline {
+            batch.state = State::Delivered;
+        } else if !is_oldest || Library::FranzGo.retries(error) {
+            batch.state = State::Queued(now + RETRY_BACKOFF_MS);
+        } else {
+            self.give_up_all(State::Failed(error));
         }
     }
 }
@@ -354,6 +410,7 @@ impl IdempotentProducer {
             is_oversized: false,
             is_renumbered: false,
             may_be_stored: false,
+            is_unsure: false,
             is_overtaken: false,
             may_fail: may_expire,
             may_repeat: false,
@@ -469,7 +526,7 @@ impl IdempotentProducer {
         let sendable: Vec<_> = sendable.collect();
         let &(broker, first, _) = sendable.first()?;
         self.next_partition = first + 1;
-        let count = if library == Library::Java { sendable.len() } else { 1 };
+        let count = if library == Library::Librdkafka { 1 } else { sendable.len() };
         let mut attempts = Vec::new();
         for &(_, partition, index) in sendable[..count].iter().filter(|it| it.0 == broker) {
             let (records, sequence) = self.partitions[partition].send(index, epoch, broker);

@@ -86,14 +86,6 @@ pub(super) struct Rejection {
     pub(super) is_forgotten: bool,
 }
 
-impl Rejection {
-    /// The outcome is unknown, so another log will replace this one.
-    fn of_unknown_outcome() -> Self {
-        let error = LogError::Storage { code: ErrorCode::KafkaStorageError };
-        Self { is_forgotten: true, ..error.into() }
-    }
-}
-
 impl From<LogError> for Rejection {
     fn from(error: LogError) -> Self {
         Self { error, log_start_offset: -1, is_forgotten: false }
@@ -246,8 +238,9 @@ impl PreparedAppend {
     /// duplicate, or has to wait for its transaction coordinator. O(1).
     ///
     /// Report the write with [`written`](Self::written) or [`refused`](Self::refused), or not at all
-    /// if its outcome is unknown. In each case, [`finish`](Self::finish) follows. [`PendingWrite`]
-    /// has the rules, also for a future that is dropped between the steps.
+    /// if its outcome is unknown, for which the partition gets `REQUEST_TIMED_OUT`. In each case,
+    /// [`finish`](Self::finish) follows. [`PendingWrite`] has the rules, also for a future that is
+    /// dropped between the steps.
     pub fn begin_write(&mut self, log: &mut PartitionLog, now: Timestamp) -> Option<&OwnedBatch> {
         if self.progress.is_some() {
             return None;
@@ -321,12 +314,6 @@ impl PreparedAppend {
         self.finish(log)
     }
 
-    /// Builds the reply after a write whose outcome is unknown.
-    pub(super) fn abandon(self) -> Reply {
-        let result = AppendResult::Rejected(Rejection::of_unknown_outcome());
-        Reply(ReplyKind::Append(self.call.id, result))
-    }
-
     fn take_write(&mut self) -> Option<Box<PendingWrite>> {
         match self.progress.take_if(|it| matches!(it, Ok(Progress::Writing(_))))? {
             Ok(Progress::Writing(write)) => Some(write),
@@ -342,8 +329,11 @@ impl PreparedAppend {
     /// has passed the batch. So a host whose `store` is synchronous advances it first. If the log
     /// is open in a [`WriteQueue`](crate::broker::WriteQueue), `acks=1` waits in the same way. O(1).
     ///
-    /// If the log has been replaced or has another leader epoch since the append, the partition
+    /// If the log has been replaced or needs recovery since the append, the batch may be stored or not,
+    /// and the partition gets `REQUEST_TIMED_OUT`. If only its leader epoch has ended, the partition
     /// gets `NOT_LEADER_OR_FOLLOWER`.
+    ///
+    /// Deviation: Kafka responds with `KAFKA_STORAGE_ERROR` also if the batch may be stored.
     pub fn finish(self, log: &PartitionLog) -> Reply {
         if let Err(code) = check_log(log, self.partition(), false) {
             return code.into();
@@ -471,7 +461,7 @@ impl PreparedAppend {
                 AppendResult::Unverified(Box::new((call, admission)))
             }
             Some(Ok(Progress::Writing(_) | Progress::Combined)) => {
-                AppendResult::Rejected(Rejection::of_unknown_outcome())
+                return Reply(ReplyKind::LogLost);
             }
             Some(Err(mut rejection)) => {
                 let is_replaced = log.needs_recovery() && rejection.error.code().is_retriable();
@@ -556,8 +546,9 @@ impl CommitCall {
         self.timeout_ms
     }
 
-    /// Returns the reply, if the batch is committed. If the leader epoch has ended, or another log
-    /// has replaced the batch's, the reply is `NOT_LEADER_OR_FOLLOWER`. O(1).
+    /// Returns the reply, if the batch is committed. If its log has been replaced or needs recovery, the
+    /// reply is `REQUEST_TIMED_OUT`. If only the leader epoch has ended, it is
+    /// `NOT_LEADER_OR_FOLLOWER`. O(1).
     pub fn poll(&self, log: &PartitionLog) -> Option<Reply> {
         if let Err(code) = check_log(log, &self.partition, false) {
             return Some(code.into());

@@ -221,7 +221,7 @@ pub(super) enum ReplyKind {
     Append(CallId, AppendResult),
     /// The batch of the [`CommitCall`] with this id is committed.
     Committed(CallId),
-    /// `NOT_LEADER_OR_FOLLOWER` for an appended batch whose log was replaced or needs recovery.
+    /// A produced batch may be stored or not, and its log was replaced or needs recovery.
     LogLost,
     /// The verifications of a `Produce` request have ended.
     Admissions(Vec<(Admission, AdmissionOutcome)>),
@@ -325,7 +325,9 @@ impl ReplyKind {
     pub(super) fn into_error_code(self) -> ErrorCode {
         match self {
             Self::Code(code) if code != ErrorCode::None => code,
-            Self::LogLost => ErrorCode::NotLeaderOrFollower,
+            // After most other errors clients take the batch for not stored, and franz-go gives its
+            // sequences to other records, which would count as duplicates.
+            Self::LogLost => ErrorCode::RequestTimedOut,
             reply => {
                 error!(?reply, "a call was completed with the reply to another");
                 ErrorCode::UnknownServerError

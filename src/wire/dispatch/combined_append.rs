@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::call::ReplyKind;
 use super::{PreparedAppend, Reply};
 use crate::broker::{Appended, CombinedWrite, LogError, OwnedBatch, PartitionLog, WriteBuilder};
 use crate::time::Timestamp;
@@ -118,12 +119,13 @@ impl<T> CombinedAppend<T> {
     }
 
     /// Drops a write whose outcome is unknown, so that its log needs recovery. Returns the remaining
-    /// replies, which are `KAFKA_STORAGE_ERROR`. Without a `ProduceOrder` they
+    /// replies, which are `REQUEST_TIMED_OUT`, since the batches may be stored. A write that is reported
+    /// to another log than its own ends in this way too. Without a `ProduceOrder` these replies
     /// [close](super::ProduceOutcome::Close) the connections of idempotent producers. O(appends).
     #[must_use = "the requests wait for their replies"]
     pub fn abandon(self) -> Vec<(T, Reply)> {
         let appends = self.0.abandon().into_iter();
-        appends.map(|(request, append)| (request, append.abandon())).collect()
+        appends.map(|(request, _)| (request, Reply(ReplyKind::LogLost))).collect()
     }
 
     fn end<F>(self, log: &mut PartitionLog, report: F) -> Vec<(T, Reply)>

@@ -280,7 +280,7 @@ fn a_hundred_connections_with_five_requests_in_flight_take_two_writes() {
 
 #[test]
 fn a_recovered_log_stores_no_waiting_batch_ahead_of_a_lost_one() {
-    use ErrorCode::{KafkaStorageError, NotEnoughReplicas};
+    use ErrorCode::{NotEnoughReplicas, RequestTimedOut};
     for (kept, error, values) in [(0, NotEnoughReplicas, &[][..]), (1, ErrorCode::None, &[0, 1, 2])]
     {
         let mut host = Host::new();
@@ -289,7 +289,7 @@ fn a_recovered_log_stores_no_waiting_batch_ahead_of_a_lost_one() {
         host.end_write(Outcome::Unknown(kept));
         host.begin_write(usize::MAX);
         host.end_write(Outcome::Stored);
-        assert_eq!(host.errors(7), [KafkaStorageError, error, error]);
+        assert_eq!(host.errors(7), [RequestTimedOut, error, error]);
         assert_eq!(host.values(7), values);
     }
 }

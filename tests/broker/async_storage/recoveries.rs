@@ -4,7 +4,7 @@ use super::host::{Host, OFFSETS, ORDERS, ROOM, group_shard, record};
 use crate::assert_logs;
 use crate::replica::{NOW, Replica, validated};
 use kafka_coordination::ErrorCode;
-use kafka_coordination::ErrorCode::{NotCoordinator, NotEnoughReplicas, NotLeaderOrFollower};
+use kafka_coordination::ErrorCode::{NotCoordinator, NotEnoughReplicas, RequestTimedOut};
 use kafka_coordination::broker::{GroupShard, PartitionLog, Shard as _, WriteQueue, WriteStart};
 
 #[test]
@@ -22,7 +22,7 @@ fn a_dropped_write_is_noticed_though_no_later_one_can_be_queued() {
     });
     let retry = host.produce(-1, record(1, 0));
     host.flush();
-    assert_eq!(first.result(host.log(ORDERS)), Some(Err(NotLeaderOrFollower)));
+    assert_eq!(first.result(host.log(ORDERS)), Some(Err(RequestTimedOut)));
     assert_eq!(retry.result(host.log(ORDERS)), Some(Ok(0)));
 }
 

@@ -149,7 +149,8 @@ fn only_a_refused_write_leaves_the_log_usable() {
         if is_refused {
             append.refused(&mut replica.log);
         }
-        assert_eq!(respond(request, append, &replica.log), Err(KafkaStorageError));
+        let code = if is_refused { KafkaStorageError } else { ErrorCode::RequestTimedOut };
+        assert_eq!(respond(request, append, &replica.log), Err(code));
         assert_eq!(produce(&mut replica, 0, 5).is_ok(), is_refused);
     }
 }

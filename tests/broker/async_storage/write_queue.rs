@@ -9,7 +9,7 @@ use bytes::Bytes;
 use core::num::NonZeroU32;
 use kafka_coordination::ErrorCode::{
     CoordinatorNotAvailable, NotCoordinator, NotEnoughReplicas, NotLeaderOrFollower,
-    UnknownServerError,
+    RequestTimedOut, UnknownServerError,
 };
 use kafka_coordination::broker::{LogError, PartitionLog, Shard as _, WriteQueue};
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
@@ -157,7 +157,9 @@ fn a_failed_write_ends_the_logs_that_have_queued_batches() {
     host.apply(updates);
     assert_logs(&["ERROR a log cannot lead"], || host.log(ORDERS).set_leader_epoch(Some(0)));
     let results = [first, second, third].map(|it| it.result(&host.logs[ORDERS]));
-    assert_eq!(results, [Some(Err(NotLeaderOrFollower)); 3]);
+    // The first two may be stored.
+    let errors = [RequestTimedOut, RequestTimedOut, NotLeaderOrFollower];
+    assert_eq!(results, errors.map(|it| Some(Err(it))));
     assert_eq!([ORDERS, OFFSETS].map(|it| host.log(it).needs_recovery()), [true, false]);
     assert_eq!((host.log(ORDERS).high_watermark(), host.queue.size_bytes()), (0, 0));
 }

@@ -39,7 +39,8 @@ fn produce(
 ) -> Result<Range<i64>, BatchRejection> {
     let batch = connection.check(bytes)?;
     let Some((log, producers)) = partition else {
-        return Err(batch.reject(ErrorCode::UnknownTopicOrPartition));
+        let code = ErrorCode::UnknownTopicOrPartition;
+        return Err(PartitionProducers::refuse_missing(batch, code));
     };
     if !log.is_leader() {
         return Err(producers.refuse(batch, ErrorCode::NotLeaderOrFollower, now));
@@ -60,7 +61,7 @@ fn produce(
     }
 }
 
-/// Step 6: stores what a follower has fetched.
+/// Stores what a follower has fetched.
 fn replicate(
     log: &mut impl Log,
     producers: &mut PartitionProducers,

@@ -3,6 +3,12 @@
 
 include!("host.rs");
 
+mod clients;
+mod late_sync;
+#[cfg(feature = "wire")]
+mod layer;
+mod overtaking;
+
 use crate::events::host_mistakes;
 use crate::host::{LIBRARIES, TODAY, YEARS_AGO};
 use crate::idempotent_producer::{Attempt, IdempotentProducer, Library};
@@ -47,6 +53,11 @@ impl Disk {
             }
         }
         all
+    }
+
+    /// The numbers of one producer's records.
+    fn numbers_of(&self, producer_id: i64) -> Vec<usize> {
+        self.records().into_iter().filter(|it| it.1 == producer_id).map(|it| it.2).collect()
     }
 }
 
@@ -271,8 +282,7 @@ fn the_guides_host_stores_each_record_once_and_gets_no_warning() {
         assert_eq!(warnings, [""; 0], "seed {seed}");
         let records = broker.disk.records();
         for Client { id, producer, .. } in &broker.clients {
-            let stored: Vec<_> = records.iter().filter(|it| it.1 == *id).map(|it| it.2).collect();
-            assert_eq!(producer.check(0, &stored), Ok(()), "seed {seed}");
+            assert_eq!(producer.check(0, &broker.disk.numbers_of(*id)), Ok(()), "seed {seed}");
         }
         assert_eq!(
             broker.acknowledged.iter().find(|it| !records.contains(it)),

@@ -1,6 +1,8 @@
 //! Loads, and the writes of a follower.
 
-use super::{DAY_MS, NO_PRODUCER, Partition, STORAGE_ERROR, batch, damaged, encode, header};
+use super::{
+    DAY_MS, NO_PRODUCER, Partition, STORAGE_ERROR, TIMED_OUT, batch, damaged, encode, header,
+};
 use crate::events::without_host_mistakes;
 use crate::host::{TODAY, YEARS_AGO};
 use core::ops::Range;
@@ -150,7 +152,7 @@ fn a_follower_writes_nothing_of_a_bad_fetch() {
 
     let write = producers.begin_replica_write(stored(2, 0), 2, TODAY).unwrap();
     assert_eq!(producers.begin_replica_write(stored(2, 0), 2, TODAY).unwrap_err(), Busy);
-    assert_eq!(producers.finish_write(write, Unknown, TODAY), STORAGE_ERROR);
+    assert_eq!(producers.finish_write(write, Unknown, TODAY), TIMED_OUT);
     assert_eq!(producers.begin_replica_write(stored(2, 0), 2, TODAY).unwrap_err(), NotLoaded);
 }
 

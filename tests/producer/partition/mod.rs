@@ -2,6 +2,7 @@
 //! in `model`.
 
 mod loads;
+mod missing;
 mod model;
 
 use crate::events::{host_mistakes, warnings, without_host_mistakes};
@@ -12,13 +13,14 @@ use kafka_coordination::WriteOutcome::{NotStored, Stored, Unknown};
 use kafka_coordination::producer::BatchRejection::{Close, Respond};
 use kafka_coordination::producer::{
     BatchDecision, BatchHeader, BatchRejection, BatchWrite, PartitionProducers,
-    PartitionProducersError, ProducerConnection, RecordBatch, encode_records,
+    PartitionProducersError, ProducerAppendError, ProducerConnection, RecordBatch, encode_records,
 };
 use kafka_coordination::{ErrorCode, Timestamp, WriteOutcome};
 
 type Response = Result<Range<i64>, BatchRejection>;
 
 const STORAGE_ERROR: Response = Err(Respond(ErrorCode::KafkaStorageError));
+const TIMED_OUT: Response = Err(Respond(ErrorCode::RequestTimedOut));
 const HELD_BACK: Response = Err(Respond(ErrorCode::NotEnoughReplicas));
 const TOO_LARGE: ErrorCode = ErrorCode::MessageTooLarge;
 const NO_PRODUCER: i64 = -1;
@@ -97,7 +99,8 @@ impl Partition {
 
     fn fail(&mut self, connection: &ProducerConnection, bytes: Vec<u8>, outcome: WriteOutcome) {
         let write = self.permit(connection, bytes);
-        assert_eq!(self.finish(write, outcome), STORAGE_ERROR);
+        let expected = if outcome == Unknown { TIMED_OUT } else { STORAGE_ERROR };
+        assert_eq!(self.finish(write, outcome), expected);
     }
 
     fn send(&mut self, connection: &ProducerConnection, bytes: Vec<u8>) -> Response {
@@ -177,6 +180,55 @@ fn a_client_whose_batches_are_all_refused_gets_each_error_and_holds_no_other_pro
         assert_eq!(partition.send(&connection, batch(8, 20)), Ok(0..2));
         assert_eq!(partition.send(&connection, batch(7, 20)), HELD_BACK);
     }
+}
+
+#[test]
+fn a_partition_remembers_the_errors_of_1024_producers_of_a_connection_and_then_closes_it() {
+    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    let other = ProducerConnection::new();
+    assert_eq!(partition.refuse(&other, batch(7, 0), TOO_LARGE), Respond(TOO_LARGE));
+    for id in 0..1_024 {
+        assert_eq!(partition.refuse(&connection, batch(id, 0), TOO_LARGE), Respond(TOO_LARGE));
+    }
+    assert_eq!([0, 1_023].map(|it| partition.send(&connection, batch(it, 2))), [HELD_BACK; 2]);
+    assert_eq!(partition.refuse(&connection, batch(1_024, 0), TOO_LARGE), Respond(TOO_LARGE));
+    assert_eq!(partition.send(&connection, batch(1_024, 2)), Err(Close));
+    assert_eq!(partition.send(&other, batch(7, 2)), HELD_BACK);
+}
+
+#[test]
+fn a_loaded_partition_lists_and_counts_its_producers() {
+    fn listed(it: &Partition) -> Result<Vec<(i64, i32)>, PartitionProducersError> {
+        let producers = it.producers.producers()?;
+        Ok(producers.map(|(id, entry)| (id, entry.window().last_sequence())).collect())
+    }
+    let (mut partition, connection) = (Partition::unloaded(), ProducerConnection::new());
+    assert_eq!(listed(&partition), Err(PartitionProducersError::NotLoaded));
+    partition.load();
+    for bytes in [batch(8, 0), batch(7, 4), batch(NO_PRODUCER, 0)] {
+        partition.send(&connection, bytes).unwrap();
+    }
+    let write = partition.permit(&connection, batch(9, 0));
+    assert_eq!(listed(&partition), Ok(vec![(7, 5), (8, 1)]));
+    assert_eq!(partition.producers.stats().producers, 2);
+    drop(write);
+    assert_eq!(listed(&partition), Err(PartitionProducersError::NotLoaded));
+    let _replay = partition.producers.begin_load(0, TODAY).unwrap();
+    assert_eq!(listed(&partition), Err(PartitionProducersError::NotLoaded));
+    assert_eq!(partition.producers.stats().producers, 0);
+}
+
+#[test]
+fn a_follower_whose_log_starts_inside_a_batch_goes_on_from_that_batch() {
+    let fetched = || encode(BatchHeader { base_offset: 4, ..header(7, 0) });
+    let mut follower = PartitionProducers::new(1);
+    let mut write_at = |start| {
+        let replay = follower.begin_load(start, TODAY).unwrap();
+        follower.finish_load(replay, start).unwrap();
+        follower.begin_replica_write(fetched(), start, TODAY).map(|it| it.offsets())
+    };
+    let error = ProducerAppendError::Offsets { base_offset: 4, last_offset: 5 };
+    assert_eq!([5, 4].map(&mut write_at), [Err(error.into()), Ok(4..6)]);
 }
 
 #[test]
@@ -405,6 +457,20 @@ fn a_partition_that_may_differ_from_its_log_warns_once_and_accepts_nothing_until
 }
 
 #[test]
+fn a_write_that_may_be_stored_holds_later_batches_back_with_a_timeout() {
+    let ends: [fn(&mut Partition, BatchWrite); 2] =
+        [|it, write| assert_eq!(it.finish(write, Unknown), TIMED_OUT), |_, write| drop(write)];
+    for end in ends {
+        let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+        let write = partition.permit(&connection, batch(7, 0));
+        end(&mut partition, write);
+        partition.load();
+        let responses = [2, 0, 2].map(|it| partition.send(&connection, batch(7, it)));
+        assert_eq!(responses, [TIMED_OUT, Ok(0..2), Ok(2..4)]);
+    }
+}
+
+#[test]
 fn the_write_of_a_replaced_partition_fails_and_causes_no_load() {
     let (connection, mut partition) = (ProducerConnection::new(), Partition::new());
     let stale = partition.permit(&connection, batch(7, 0));
@@ -413,7 +479,7 @@ fn the_write_of_a_replaced_partition_fails_and_causes_no_load() {
     let current = partition.permit(&other, batch(8, 0));
     let (response, mistakes) =
         host_mistakes(|| partition.producers.finish_write(stale, Stored, TODAY));
-    assert_eq!((response, mistakes.len()), (STORAGE_ERROR, 1));
+    assert_eq!((response, mistakes.len()), (TIMED_OUT, 1));
     assert_eq!(partition.finish(current, Stored), Ok(0..2));
     assert!(!partition.producers.needs_load());
     assert_eq!(partition.send(&connection, batch(7, 2)), Err(Close));

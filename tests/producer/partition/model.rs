@@ -1,7 +1,9 @@
 //! Compares each decision with a plain model, for clients that keep five batches in flight to each
 //! of two partitions. The model knows no refusals: it accepts a batch only if the log has all before it.
 
-use super::{NO_PRODUCER, Partition, Response, STORAGE_ERROR, TOO_LARGE, batch, damaged};
+use super::{
+    NO_PRODUCER, Partition, Response, STORAGE_ERROR, TIMED_OUT, TOO_LARGE, batch, damaged,
+};
 use crate::host::TODAY;
 use crate::seed::cases;
 use kafka_coordination::producer::BatchRejection::{Close, Respond};
@@ -23,6 +25,9 @@ const IN_FLIGHT: i32 = 5;
 enum Fault {
     Damaged,
     Dropped,
+    /// It is rejected as by a host of `judge`.
+    Rejected,
+    /// The host does not have the partition, until the next call.
     Missing,
     Offline,
     /// The client sends its records again, as Java's does after a split.
@@ -60,8 +65,9 @@ enum Operation {
 
 fn operation() -> impl Strategy<Value = Operation> {
     use Ending::{Dropped, NotStored, Truncated, Unknown};
+    use Fault::{Damaged, Missing, Offline, Rejected};
     use Operation::{BeginLoad, DropLoad, FinishLoad, Reconnect, Replace, Restart, Retry};
-    let faults = &[Fault::Damaged, Fault::Dropped, Fault::Missing, Fault::Offline, Fault::Offline];
+    let faults = &[Damaged, Fault::Dropped, Rejected, Missing, Missing, Offline, Offline];
     let failures =
         &[NotStored, Unknown(false), Unknown(true), Dropped(false), Dropped(true), Truncated];
     prop_oneof![
@@ -99,6 +105,8 @@ struct Client {
     may_close: bool,
     /// Whether a batch was too large or overtaken, so that a later one may be out of order.
     may_leave_gap: bool,
+    /// Whether a batch has missed its partition.
+    has_missed: bool,
     /// Whether the partition that has given the waiting batch back is not replaced.
     is_awaited: bool,
 }
@@ -209,8 +217,9 @@ impl World {
 
     fn overtake(&mut self, index: usize) {
         let client = &mut self.clients[index];
-        // Behind a batch that is too large, a change of the order looks like the client's retry.
-        let is_protected = client.is_awaited && !client.may_leave_gap;
+        // Behind a batch that is too large or has missed its partition, a change of the order looks
+        // like the client's retry. The docs of `Busy` forbid that change, and name this limit.
+        let is_protected = client.is_awaited && !client.may_leave_gap && !client.has_missed;
         let waiting = client
             .waiting
             .take_if(|(sent, _)| is_protected && self.logs[sent.partition].write.is_none());
@@ -248,6 +257,12 @@ impl World {
             None | Some(Fault::Damaged) => self.decide(sent, batch),
             Some(Fault::Dropped) => client.must_close = has_producer,
             Some(Fault::Missing) => {
+                let code = ErrorCode::UnknownTopicOrPartition;
+                assert_eq!(PartitionProducers::refuse_missing(batch, code), Respond(code));
+                client.has_missed = true;
+                self.replace(partition);
+            }
+            Some(Fault::Rejected) => {
                 let code = ErrorCode::UnknownTopicOrPartition;
                 assert_eq!(batch.reject(code), if has_producer { Close } else { Respond(code) });
                 client.must_close = has_producer;
@@ -339,7 +354,7 @@ impl World {
                 return client.reconnect();
             }
             Ending::NotStored => assert_eq!(finish(WriteOutcome::NotStored), STORAGE_ERROR),
-            Ending::Unknown(_) => assert_eq!(finish(WriteOutcome::Unknown), STORAGE_ERROR),
+            Ending::Unknown(_) => assert_eq!(finish(WriteOutcome::Unknown), TIMED_OUT),
             Ending::Dropped(_) => drop(finish),
         }
         log.is_loaded = matches!(ending, Ending::NotStored);

@@ -286,7 +286,7 @@ fn the_high_watermark_of_a_recovered_log_acknowledges_no_earlier_batch() {
     let (mut exchange, id, call) = uncommitted(&mut host);
     lose_the_batch(&mut host);
     exchange.complete(id, call.poll(host.orders(0)).unwrap());
-    assert_eq!(results(host.finish(exchange)), [(NotLeaderOrFollower, 0)]);
+    assert_eq!(results(host.finish(exchange)), [(RequestTimedOut, 0)]);
 }
 
 #[test]
@@ -296,7 +296,8 @@ fn a_log_that_changes_between_append_and_finish_acknowledges_nothing() {
         |host| host.orders(0).set_leader_epoch(None),
         |host| host.orders(0).set_leader_epoch(Some(9)),
     ];
-    for change in changes {
+    let errors = [RequestTimedOut, NotLeaderOrFollower, NotLeaderOrFollower];
+    for (change, error) in changes.into_iter().zip(errors) {
         let mut host = DataHost::new();
         let mut exchange = host.begin(9, request([("orders", 0, batch(2))]));
         let (id, call) = next_append(&mut exchange);
@@ -305,7 +306,7 @@ fn a_log_that_changes_between_append_and_finish_acknowledges_nothing() {
         change(&mut host);
         host.orders(0).advance_high_watermark(2);
         exchange.complete(id, append.finish(host.orders(0)));
-        assert_eq!(results(host.finish(exchange)), [(NotLeaderOrFollower, -1)]);
+        assert_eq!(results(host.finish(exchange)), [(error, -1)]);
     }
 }
 

@@ -1,4 +1,8 @@
 //! The order of the batches on one connection, also where no log remembers a refusal.
+//!
+//! `RefusedTurns` in `producer` has the same rule for hosts without `wire`. It keeps the rule in each
+//! partition, since their connection does not know a batch's partition. Here the connection does, so
+//! the order outlasts a missing or replaced log. `tests/producer/guide/overtaking.rs` drives both.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
