@@ -1,9 +1,12 @@
 //! Arbitrary operations on producer states: nothing panics, a rejected call changes nothing, and
-//! every reachable state can be exported, imported and written to a snapshot.
+//! every reachable state can be exported, imported and written to a snapshot. The same bytes are also
+//! calls of a `PartitionProducers`.
 #![no_main]
 
 #[path = "../support/input.rs"]
 mod input;
+#[path = "../support/partition_producers.rs"]
+mod partition_producers;
 
 use input::Input;
 use kafka_coordination::Timestamp;
@@ -49,6 +52,7 @@ fn batch(input: &mut Input<'_>, end: i64) -> ProducerBatch {
 }
 
 fuzz_target!(|bytes: &[u8]| {
+    partition_producers::run(Input(bytes));
     let mut input = Input(bytes);
     let config = ProducerConfig::default().with_expiration_ms(100).unwrap();
     let config = config.with_producers_max(5).unwrap();
