@@ -1,5 +1,4 @@
-//! A client's batch from its bytes to its write: with `PartitionProducers`, and with the calls of
-//! `ProducerStates` that the guide of version 0.1.11 had.
+//! A client's batch from its bytes to its write, with `PartitionProducers`.
 
 use crate::timing::measure;
 use bytes::Bytes;
@@ -21,17 +20,12 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     for size in [100, 1_000, 16_000] {
         let batches: Vec<_> = (0..BATCHES).map(|it| batch(it * RECORDS, size)).collect();
 
-        let mut produce = released::host();
-        let mut next = batches.iter().cycle();
-        // Like the other case, it gets a part of its request's frame.
-        let case = || produce(&black_box(next.next().expect("a cycle").clone()));
-        measure(criterion, &format!("produce/states/{size}"), case);
-
         let (connection, mut producers) = (ProducerConnection::new(), PartitionProducers::new(1));
         let replay = producers.begin_load(0, NOW).expect("no write");
         producers.finish_load(replay, 0).expect("an empty log");
         let (mut next, mut end) = (batches.iter().cycle(), 0);
         let case = || {
+            // Like a part of a request's frame, the batch shares its buffer.
             let bytes = black_box(next.next().expect("a cycle").clone());
             let batch = connection.check(bytes).expect("a valid batch");
             let Ok(BatchDecision::Write(write)) = producers.begin_write(batch, end, NOW) else {
@@ -55,43 +49,4 @@ fn batch(base_sequence: i32, size: usize) -> Bytes {
     let checksum = crc32c::crc32c(&bytes[21..]);
     bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
     bytes.into()
-}
-
-#[allow(dead_code, clippy::pedantic, reason = "the released code stays as it is")]
-mod released {
-    include!("../../tests/released/programs/producer_guide.rs");
-
-    /// A log that stores nothing.
-    struct End(i64);
-
-    impl Log for End {
-        fn is_leader(&self) -> bool {
-            true
-        }
-
-        fn end_offset(&self) -> i64 {
-            self.0
-        }
-
-        fn batches(&self) -> impl Iterator<Item = Vec<u8>> {
-            std::iter::empty()
-        }
-
-        fn write(&mut self, batch: &[u8]) -> Result<(), ErrorCode> {
-            std::hint::black_box(batch);
-            self.0 += i64::from(super::RECORDS);
-            Ok(())
-        }
-    }
-
-    /// Returns a function that writes the producer's next batch.
-    pub(super) fn host() -> impl FnMut(&[u8]) {
-        let mut log = End(0);
-        let mut states = load(&log, super::NOW).expect("an empty log");
-        move |bytes| {
-            let end = log.0;
-            let stored = produce(Some((&mut log, &mut states)), bytes, super::NOW);
-            assert!(stored.is_ok_and(|it| it.base_offset == end));
-        }
-    }
 }

@@ -54,7 +54,7 @@ public final class Comparison {
                 "FetchCache.accepted", "fetch", "cache/incremental fetch accepted/#", 10_000),
             new Operation("fetcher's request, # partitions",
                 "Fetcher.build", "fetch", "fetcher/repeated/#/0%", 1_000)),
-        new Table("`producer`",
+        new Table("`ProducerStates`",
             new Operation("batch in order, # producers",
                 "ProducerStates.inOrder", "producer", "append/in order/#", 1_000, 1_000_000),
             new Operation("batch sent again, # producers",
@@ -144,6 +144,7 @@ public final class Comparison {
         Comparison comparison = new Comparison(words.remove("--quick"), words.remove("--once"));
         String filter = String.join(" ", words);
         PrintStream out = new PrintStream(System.out, true, StandardCharsets.UTF_8);
+        boolean hasRows = false;
         for (Table table : TABLES) {
             List<String> rows = comparison.rows(table, filter);
             if (!rows.isEmpty()) {
@@ -151,7 +152,12 @@ public final class Comparison {
                 out.println("| --- | --- | --- | --- |");
                 rows.forEach(out::println);
                 out.println();
+                hasRows = true;
             }
+        }
+        if (!hasRows) {
+            System.err.println("No operation has \"" + filter + "\" in its name.");
+            System.exit(2);
         }
         OperatingSystemMXBean system = ManagementFactory.getOperatingSystemMXBean();
         if (comparison.isQuick || system.getSystemLoadAverage() > system.getAvailableProcessors()) {
