@@ -1,5 +1,6 @@
 //! Removing a voter.
 
+use crate::events::warnings;
 use crate::nodes::{key, key_with_directory};
 use crate::quorum::{CHECK_QUORUM_MS, Quorum, REQUEST_TIMEOUT_MS};
 use kafka_coordination::ErrorCode;
@@ -127,6 +128,23 @@ fn a_voter_is_not_removed_while_it_and_another_replica_of_its_id_fetch() {
         quorum.remove_replica(voter);
         assert_eq!(quorum.voter_ids(), [1, 2]);
     }
+}
+
+#[test]
+fn a_removal_that_is_refused_for_a_duplicate_id_warns_once_in_ten_seconds() {
+    let (voter, other) = (key(3), key_with_directory(3, 2));
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
+    let mut warned_at = Vec::new();
+    for ms in (0..25_000).step_by(100) {
+        for replica in [key(2), voter, other] {
+            quorum.catch_up(replica);
+        }
+        let (refused, logged) = warnings(|| quorum.remove_replica(voter));
+        assert_eq!(quorum.error_code(refused), Some(ErrorCode::RequestTimedOut));
+        warned_at.extend(logged.iter().filter(|it| it.contains("two running")).map(|_| ms));
+        quorum.advance(100);
+    }
+    assert_eq!(warned_at, [0, 10_000, 20_000]);
 }
 
 #[test]
