@@ -1,8 +1,8 @@
 //! The host of `kraft_server`, with three nodes in one process, and simulated disks and network.
 //!
 //! The nodes acknowledge writes, make and install snapshots, recover from a crash, and change the
-//! voters. `docs/modules/kraft.md` explains each step. Copy the folder `kraft_server`, and not this
-//! file, which installs no `tracing` subscriber, and so sees no warning of the crate.
+//! voters. `docs/modules/kraft-host.md` explains each step. Do not copy this file, which installs no
+//! `tracing` subscriber, and so sees no warning of the crate.
 //!
 //! `cargo run -p kafka-coordination-tour --bin kraft`
 
@@ -12,8 +12,17 @@
     reason = "a program, which has the standard library"
 )]
 
+#[path = "kraft_server/adapter.rs"]
+mod adapter;
+#[allow(dead_code, unreachable_pub, reason = "a part of the package `kafka-coordination-quorum`")]
+#[path = "kraft_server/error.rs"]
+pub(crate) mod error;
+#[allow(dead_code, reason = "a node on sockets needs more than the simulation")]
 #[path = "kraft_server/host.rs"]
 pub(crate) mod host;
+#[allow(unreachable_pub, reason = "a part of the package `kafka-coordination-quorum`")]
+#[path = "kraft_server/machine.rs"]
+pub(crate) mod machine;
 #[path = "kraft/simulation.rs"]
 pub(crate) mod simulation;
 #[path = "kraft_server/state_machine.rs"]

@@ -331,7 +331,8 @@ fn the_guides_show_the_code_that_the_tests_run() {
     for (guide, files) in [
         ("broker-layer", folder("broker_layer")),
         ("modules/group", folder("stored_groups")),
-        ("modules/kraft", folder("kraft_server")),
+        ("modules/kraft", folder("quorum/tests")),
+        ("modules/kraft-host", folder("kraft_server")),
         ("shared-storage", vec![include_str!("../examples/sql_rows.rs").into()]),
     ] {
         let blocks = blocks(guide);

@@ -28,6 +28,7 @@ jobs:
           cargo test --locked --no-fail-fast --features wire --lib --test fetch --test producer --test "kraft*"
           --test simulation --test "group*" --test "topology*" --test conformance
       - run: cargo test --locked -p kafka-coordination-test-broker
+      - run: cargo test --locked -p kafka-coordination-quorum
 
   # Clippy runs the build scripts of all features, and some of them need this runner's C compiler.
   lints:

@@ -4,6 +4,7 @@
 pub(crate) mod disk;
 
 use super::host::{Disk, Host, Outcome, Output, Result, Settings, bootstrap, format, voter_node};
+use super::state_machine::StateMachine;
 use bytes::Bytes;
 use disk::MemoryDisk;
 use kafka_coordination::kraft::format::Address;
@@ -84,7 +85,7 @@ pub(crate) enum Input {
 
 /// Messages are values here. Between processes they are bytes, as in `kraft_server/server.rs`.
 fn handle(
-    host: &mut Host<MemoryDisk, SeededRandom>,
+    host: &mut Host<MemoryDisk, SeededRandom, StateMachine>,
     input: Input,
     clock: &ManualClock,
 ) -> Result<()> {
@@ -94,11 +95,9 @@ fn handle(
             let size = |snapshot| host.disk.snapshots().get(&snapshot).copied();
             replica.handle_request(id, CLUSTER_ID, &request, size, random, now);
         }
-        Input::Response(correlation, response) => {
-            replica.handle_response(correlation, response, random, now);
-        }
+        Input::Response(correlation, response) => host.handle_response(correlation, response, now),
         Input::Timeout => replica.handle_timeout(random, now),
-        Input::Command(id, command) => host.submit(id, command, now),
+        Input::Command(id, command) => _ = host.submit(id, command, now),
         Input::AddVoter(id, VoterNode { key: voter, endpoints, .. }) => {
             let acknowledge = Acknowledge::Committed;
             let request = AddVoter { cluster_id: None, voter, endpoints, acknowledge };
@@ -115,7 +114,7 @@ pub(crate) struct Node {
     pub(crate) voter: VoterNode,
     pub(crate) disk: MemoryDisk,
     /// `None` after a crash.
-    pub(crate) host: Option<Host<MemoryDisk, SeededRandom>>,
+    pub(crate) host: Option<Host<MemoryDisk, SeededRandom, StateMachine>>,
     /// Whether all messages from and to other nodes are lost.
     pub(crate) is_cut_off: bool,
 }
@@ -191,7 +190,7 @@ impl Quorum {
 
     /// The leader that other nodes can reach.
     pub(crate) fn leader(&self) -> Option<i32> {
-        let leads = |host: &Host<_, _>| host.replica.role() == ReplicaRole::Leader;
+        let leads = |host: &Host<_, _, _>| host.replica.role() == ReplicaRole::Leader;
         let mut nodes = self.nodes.iter().filter(|(_, node)| !node.is_cut_off);
         nodes.find(|(_, node)| node.host.as_ref().is_some_and(leads)).map(|(&id, _)| id)
     }
@@ -200,7 +199,8 @@ impl Quorum {
         let addresses: Vec<_> = self.nodes.keys().copied().map(address).collect();
         let random = SeededRandom::new(self.below(u32::MAX).into());
         let disk = self.node(id)?.disk.clone();
-        match Host::start(self.settings, &addresses, disk, random, &self.clock) {
+        let state = StateMachine::default();
+        match Host::start(self.settings, &addresses, state, disk, random, &self.clock) {
             Ok(host) => {
                 self.node(id)?.host = Some(host);
                 self.send_outputs(id)

@@ -1,32 +1,39 @@
 //! The clients of a quorum: one sends commands, and one lists and changes the voters.
-//!
-//! The frame of a command is [`COMMAND_PREFIX`] and the command. Its response is a 0 and the response
-//! of the state machine, a 1 for `Outcome::Rejected`, or a 2 for `Outcome::Unknown`.
+//! `docs/modules/kraft-formats.md` describes their frames.
 
 use super::connection::{Connection, MAX_REQUEST_BYTES};
-use super::host::{Outcome, Result};
+use super::error::{Error, ErrorKind};
+use super::host::{Outcome, Result, voter_node};
 use super::lookup::look_up;
-use super::route::routes;
-use bytes::{Bytes, BytesMut};
+use super::route::{Route, routes};
+use bytes::{Buf, Bytes, BytesMut};
 use kafka_coordination::ErrorCode;
-use kafka_coordination::kraft::format::Address;
+use kafka_coordination::kraft::format::{Address, DynamicVoter};
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter};
-use kafka_coordination::kraft::voters::{ReplicaKey, VoterNode};
+use kafka_coordination::kraft::voters::VoterNode;
+use kafka_coordination::wire::kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_coordination::wire::kafka_protocol::messages::{
-    ApiKey, RequestHeader, RequestKind, ResponseKind,
+    ApiKey, DescribeClusterRequest, RequestHeader, RequestKind, ResponseKind,
 };
+use kafka_coordination::wire::kafka_protocol::protocol::Decodable;
+use kafka_coordination::wire::kafka_protocol::protocol::buf::ByteBuf;
 use kafka_coordination::wire::kraft::{add_voter_request, remove_voter_request};
 use kafka_coordination::wire::{decode_response, encode_request};
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 /// A request of Kafka's begins with its API key, which is never -1.
 pub(crate) const COMMAND_PREFIX: &[u8] = &[0xff, 0xff];
 /// The frame that asks for the voters. Its response is text, or is empty if the node does not lead.
 pub(crate) const DESCRIBE: &[u8] = &[0xff, 0xfe];
+/// The `endpoint_type` of controllers in `DescribeCluster`.
+pub(crate) const CONTROLLERS: i8 = 2;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How many nodes a round tries beyond the known ones, because others name them as the leader.
+const MAX_HINTS: usize = 8;
 
 pub(crate) fn encode_outcome(outcome: &Outcome) -> Bytes {
     match outcome {
@@ -36,71 +43,18 @@ pub(crate) fn encode_outcome(outcome: &Outcome) -> Bytes {
     }
 }
 
-/// Returns the response of the state machine. The command is applied at most once: it is not sent
-/// again after an unknown outcome.
-pub(crate) fn send(nodes: &[Address], command: &[u8]) -> Result<Bytes> {
-    let frame = [COMMAND_PREFIX, command].concat();
-    if frame.len() > MAX_REQUEST_BYTES.try_into()? {
-        return Err("the command is larger than `MAX_REQUEST_BYTES`".into());
-    }
-    at_leader(nodes, |connection| {
-        let unknown = "the command may or may not be applied";
-        let response = connection.exchange(&frame, Instant::now() + RESPONSE_TIMEOUT);
-        let response = response.map_err(|error| format!("{unknown}: {error}"))?;
-        match response.first() {
-            Some(0) => Ok(Attempt::Done(response.slice(1..))),
-            Some(1) => Ok(Attempt::Retry("it does not lead, or is busy".into())),
-            _ => Err(format!("{unknown}: the leader has changed").into()),
-        }
-    })
+pub(crate) enum Change {
+    Add(DynamicVoter),
+    Remove(DynamicVoter),
 }
 
-pub(crate) fn describe(nodes: &[Address]) -> Result<Bytes> {
-    at_leader(nodes, |connection| {
-        Ok(match connection.exchange(DESCRIBE, Instant::now() + RESPONSE_TIMEOUT) {
-            Ok(text) if text.is_empty() => Attempt::Retry("it does not lead".into()),
-            Ok(text) => Attempt::Done(text),
-            Err(error) => Attempt::Retry(error.to_string()),
-        })
-    })
-}
-
-pub(crate) fn add_voter(nodes: &[Address], node: VoterNode) -> Result<()> {
-    let VoterNode { key: voter, endpoints, .. } = node;
-    let add = AddVoter { cluster_id: None, voter, endpoints, acknowledge: Acknowledge::Committed };
-    let request = add_voter_request(&add, RESPONSE_TIMEOUT.as_millis().try_into()?);
-    change_voters(nodes, ApiKey::AddRaftVoter, &request.into())
-}
-
-pub(crate) fn remove_voter(nodes: &[Address], voter: ReplicaKey) -> Result<()> {
-    let request = remove_voter_request(&RemoveVoter { cluster_id: None, voter });
-    change_voters(nodes, ApiKey::RemoveRaftVoter, &request.into())
-}
-
-fn change_voters(nodes: &[Address], key: ApiKey, request: &RequestKind) -> Result<()> {
-    let mut frame = BytesMut::new();
-    encode_request(
-        &RequestHeader::default().with_request_api_key(key as i16),
-        request,
-        &mut frame,
-    )?;
-    at_leader(nodes, |connection| {
-        let response = connection.exchange(&frame, Instant::now() + RESPONSE_TIMEOUT)?;
-        let (code, message) = match decode_response(response, key as i16, 0)?.1 {
-            ResponseKind::AddRaftVoter(it) => (it.error_code, it.error_message),
-            ResponseKind::RemoveRaftVoter(it) => (it.error_code, it.error_message),
-            _ => return Err("the response is for another request".into()),
-        };
-        let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
-        let reason = format!("{}: {}", error.name(), message.unwrap_or_default());
-        match error {
-            ErrorCode::None => Ok(Attempt::Done(())),
-            ErrorCode::NotLeaderOrFollower | ErrorCode::RequestTimedOut => {
-                Ok(Attempt::Retry(reason))
-            }
-            _ => Err(reason.into()),
-        }
-    })
+/// Sends requests to the leader of the quorum that has these nodes.
+pub(crate) struct Client<'a> {
+    nodes: &'a [Address],
+    /// If it is known, no node of another cluster gets a request.
+    cluster_id: Option<&'a str>,
+    /// Gets the reasons why no node has taken a request, and says whether to try again.
+    goes_on: Box<dyn Fn(&str) -> bool + 'a>,
 }
 
 enum Attempt<T> {
@@ -108,32 +62,235 @@ enum Attempt<T> {
     Retry(String),
 }
 
-/// Tries each address of each node in turn, until one of them takes the request.
-fn at_leader<T>(
-    nodes: &[Address],
-    attempt: impl Fn(&mut Connection) -> Result<Attempt<T>>,
-) -> Result<T> {
-    let deadline = Instant::now() + RETRY_TIMEOUT;
-    loop {
-        let mut reasons = Vec::new();
-        for node @ Address { host, port } in nodes {
+impl<'a> Client<'a> {
+    pub(crate) fn new(nodes: &'a [Address]) -> Self {
+        let deadline = Instant::now() + RETRY_TIMEOUT;
+        Self { nodes, cluster_id: None, goes_on: Box::new(move |_| Instant::now() <= deadline) }
+    }
+
+    pub(crate) fn of_cluster(
+        nodes: &'a [Address],
+        cluster_id: &'a str,
+        goes_on: impl Fn(&str) -> bool + 'a,
+    ) -> Self {
+        Self { nodes, cluster_id: Some(cluster_id), goes_on: Box::new(goes_on) }
+    }
+
+    /// Returns the response of the state machine. The command is applied at most once: it is not sent
+    /// again after an unknown outcome.
+    pub(crate) fn send(&self, command: &[u8]) -> Result<Bytes> {
+        let frame = [COMMAND_PREFIX, command].concat();
+        if frame.len() > MAX_REQUEST_BYTES.try_into()? {
+            return Err("the command is larger than `MAX_REQUEST_BYTES`".into());
+        }
+        self.at_leader(|connection| {
+            let unknown = "the command may or may not be applied";
+            let response = connection.exchange(&frame, Instant::now() + RESPONSE_TIMEOUT);
+            let response = response.map_err(|error| format!("{unknown}: {error}"))?;
+            match response.first() {
+                Some(0) => Ok(Attempt::Done(response.slice(1..))),
+                Some(1) => Ok(Attempt::Retry("it does not lead, or is busy".into())),
+                _ => Err(format!("{unknown}: the leader has changed").into()),
+            }
+        })
+    }
+
+    pub(crate) fn describe(&self) -> Result<Bytes> {
+        self.at_leader(|connection| {
+            Ok(describe(connection)
+                .map_or_else(|error| Attempt::Retry(error.to_string()), Attempt::Done))
+        })
+    }
+
+    /// Fails if the change is made already, which an attempt that has timed out can have done.
+    pub(crate) fn change(&self, change: &Change) -> Result<()> {
+        self.at_leader(|connection| match self.request(change, connection)? {
+            (ErrorCode::None, _) => Ok(Attempt::Done(())),
+            (ErrorCode::NotLeaderOrFollower | ErrorCode::RequestTimedOut, reason) => {
+                Ok(Attempt::Retry(reason))
+            }
+            (_, reason) => Err(reason.into()),
+        })
+    }
+
+    /// Succeeds also if the change is made already, and so can go on after an unknown outcome.
+    pub(crate) fn ensure(&self, change: &Change) -> Result<()> {
+        let attempt = |connection: &mut Connection| -> Result<Result<(), String>> {
+            match self.request(change, connection)? {
+                (ErrorCode::None, _) => Ok(Ok(())),
+                // The leader checks these only while its voters are committed.
+                (ErrorCode::DuplicateVoter | ErrorCode::VoterNotFound, reason) => {
+                    Ok(if is_made(change, connection)? { Ok(()) } else { Err(reason) })
+                }
+                (ErrorCode::InvalidRequest | ErrorCode::UnsupportedVersion, reason) => {
+                    Ok(Err(reason))
+                }
+                (_, reason) => Err(reason.into()),
+            }
+        };
+        let result = self.at_leader(|connection| {
+            Ok(attempt(connection)
+                .map_or_else(|error| Attempt::Retry(error.to_string()), Attempt::Done))
+        })?;
+        Ok(result.map_err(|reason| Error::new(ErrorKind::Rejected, reason))?)
+    }
+
+    /// Returns the code of the response, and a text for it.
+    fn request(&self, change: &Change, connection: &mut Connection) -> Result<(ErrorCode, String)> {
+        let cluster_id = self.cluster_id;
+        let (key, request) = match change {
+            Change::Add(voter) => {
+                let VoterNode { key: voter, endpoints, .. } = voter_node(voter);
+                let add =
+                    AddVoter { cluster_id, voter, endpoints, acknowledge: Acknowledge::Committed };
+                let timeout_ms = RESPONSE_TIMEOUT.as_millis().try_into()?;
+                (ApiKey::AddRaftVoter, add_voter_request(&add, timeout_ms).into())
+            }
+            Change::Remove(voter) => {
+                let remove = RemoveVoter { cluster_id, voter: voter_node(voter).key };
+                (ApiKey::RemoveRaftVoter, remove_voter_request(&remove).into())
+            }
+        };
+        let response = call(connection, (key, 0), &request, RESPONSE_TIMEOUT)?;
+        let (code, message) = match decode_response(response, key as i16, 0)?.1 {
+            ResponseKind::AddRaftVoter(it) => (it.error_code, it.error_message),
+            ResponseKind::RemoveRaftVoter(it) => (it.error_code, it.error_message),
+            _ => return Err("the response is for another request".into()),
+        };
+        let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
+        Ok((error, format!("{}: {}", error.name(), message.unwrap_or_default())))
+    }
+
+    fn at_leader<T>(&self, attempt: impl Fn(&mut Connection) -> Result<Attempt<T>>) -> Result<T> {
+        loop {
+            let mut reasons = Vec::new();
+            if let Some(result) = self.try_each_node(&attempt, &mut reasons)? {
+                return Ok(result);
+            }
+            let reasons = reasons.join("\n");
+            if !(self.goes_on)(&reasons) {
+                return Err(format!("no node takes the request\n{reasons}").into());
+            }
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+
+    /// Tries each address of each node in turn, until one of them takes the request. A leader that
+    /// these nodes name comes last, since the client may not reach its advertised address.
+    fn try_each_node<T>(
+        &self,
+        attempt: impl Fn(&mut Connection) -> Result<Attempt<T>>,
+        reasons: &mut Vec<String>,
+    ) -> Result<Option<T>> {
+        let known = self.nodes.iter().map(|node| (self.cluster_id.map(String::from), node.clone()));
+        let (mut nodes, mut tried) = (known.collect::<VecDeque<_>>(), Vec::new());
+        while let Some((cluster_id, node)) = nodes.pop_front() {
+            if tried.contains(&node) {
+                continue;
+            }
+            let Address { host, port } = &node;
             let found =
-                look_up(node).inspect_err(|error| reasons.push(format!("{host}:{port}: {error}")));
+                look_up(&node).inspect_err(|error| reasons.push(format!("{host}:{port}: {error}")));
             for route in routes(host, *port, &found.unwrap_or_default()) {
                 let ip = route.address.ip();
-                let reason = match Connection::open([route], Instant::now() + CONNECT_TIMEOUT) {
+                let reason = match open(route, cluster_id.as_deref()) {
                     Ok(mut connection) => match attempt(&mut connection)? {
-                        Attempt::Done(result) => return Ok(result),
-                        Attempt::Retry(reason) => reason,
+                        Attempt::Done(result) => return Ok(Some(result)),
+                        Attempt::Retry(reason) => {
+                            if tried.len() < self.nodes.len() + MAX_HINTS
+                                && let Ok((cluster_id, leader)) = find_leader(&mut connection)
+                            {
+                                nodes.push_back((Some(cluster_id), leader));
+                            }
+                            reason
+                        }
                     },
                     Err(error) => error.to_string(),
                 };
                 reasons.push(format!("{host}:{port}: {reason} (at {ip})"));
             }
+            tried.push(node);
         }
-        if Instant::now() > deadline {
-            return Err(format!("no node takes the request\n{}", reasons.join("\n")).into());
-        }
-        std::thread::sleep(Duration::from_millis(100));
+        Ok(None)
     }
+}
+
+/// The address of a former leader can have passed to another quorum, and a command names no cluster.
+fn open(route: Route, cluster_id: Option<&str>) -> Result<Connection> {
+    let mut connection = Connection::open([route], Instant::now() + CONNECT_TIMEOUT)?;
+    if let Some(expected) = cluster_id
+        && find_leader(&mut connection)?.0 != expected
+    {
+        return Err("it belongs to another cluster".into());
+    }
+    Ok(connection)
+}
+
+/// The cluster id of a node, and the address of the leader that it knows.
+fn find_leader(connection: &mut Connection) -> Result<(String, Address)> {
+    let request = DescribeClusterRequest::default().with_endpoint_type(CONTROLLERS).into();
+    decode_leader(call(connection, (ApiKey::DescribeCluster, 1), &request, CONNECT_TIMEOUT)?)
+}
+
+/// The library does not read this response, and `kafka-protocol` allocates what a count claims.
+pub(crate) fn decode_leader(mut response: Bytes) -> Result<(String, Address)> {
+    let rest = &mut response;
+    // The header, the throttle time and the error code. After an error, no node is listed.
+    rest.try_get_bytes(5 + 4 + 2)?;
+    let (_message, _endpoint_type) = (compact_string(rest)?, rest.try_get_i8()?);
+    let (cluster_id, leader_id) = (compact_string(rest)?, rest.try_get_i32()?);
+    for _ in 0..compact_length(rest)? {
+        let node = DescribeClusterBroker::decode(rest, 1)?;
+        if node.broker_id == leader_id {
+            let (host, port) = (node.host.as_str().into(), node.port.try_into()?);
+            return Ok((cluster_id, Address { host, port }));
+        }
+    }
+    Err("it knows no leader".into())
+}
+
+fn compact_string(rest: &mut Bytes) -> Result<String> {
+    let length = compact_length(rest)?;
+    Ok(String::from_utf8(rest.try_get_bytes(length)?.into())?)
+}
+
+/// A varint that is one above the length, or 0 for null.
+fn compact_length(rest: &mut Bytes) -> Result<usize> {
+    let mut value = 0_usize;
+    for shift in [0, 7, 14] {
+        let byte = rest.try_get_u8()?;
+        value |= usize::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Ok(value.saturating_sub(1));
+        }
+    }
+    Err("a length in the response is too large".into())
+}
+
+fn describe(connection: &mut Connection) -> Result<Bytes> {
+    let text = connection.exchange(DESCRIBE, Instant::now() + RESPONSE_TIMEOUT)?;
+    if text.is_empty() { Err("it does not lead".into()) } else { Ok(text) }
+}
+
+/// Whether the leader's voters are as the change would leave them.
+fn is_made(change: &Change, connection: &mut Connection) -> Result<bool> {
+    let text = describe(connection)?;
+    let voters = str::from_utf8(&text)?.lines().skip(1).map(str::parse);
+    let voters = voters.collect::<Result<Vec<DynamicVoter>, _>>()?;
+    Ok(match change {
+        Change::Add(voter) => voters.iter().any(|it| voter_node(it).key == voter_node(voter).key),
+        Change::Remove(voter) => voters.iter().all(|it| it.node_id() != voter.node_id()),
+    })
+}
+
+fn call(
+    connection: &mut Connection,
+    (key, version): (ApiKey, i16),
+    request: &RequestKind,
+    timeout: Duration,
+) -> Result<Bytes> {
+    let header = RequestHeader::default().with_request_api_key(key as i16);
+    let mut frame = BytesMut::new();
+    encode_request(&header.with_request_api_version(version), request, &mut frame)?;
+    connection.exchange(&frame, Instant::now() + timeout)
 }

@@ -87,9 +87,18 @@ impl Connection {
     }
 
     pub(crate) fn exchange(&mut self, request: &[u8], deadline: Instant) -> Result<Bytes> {
+        self.exchange_up_to(MAX_RESPONSE_BYTES, request, deadline)
+    }
+
+    pub(crate) fn exchange_up_to(
+        &mut self,
+        max_response_bytes: u32,
+        request: &[u8],
+        deadline: Instant,
+    ) -> Result<Bytes> {
         let mut socket = Until(deadline, &self.socket);
         socket.write_frame(request)?;
-        socket.read_frame(MAX_RESPONSE_BYTES)
+        socket.read_frame(max_response_bytes)
     }
 
     /// Sends a request of the replica, and returns its response.
@@ -126,6 +135,15 @@ fn connect(
         }
     }
     Err(last_error)
+}
+
+/// Peers come and go, and the replica logs what follows from that. Invalid bytes get a warning.
+pub(crate) fn log_closed_connection(error: &(dyn std::error::Error + 'static)) {
+    if error.is::<io::Error>() {
+        tracing::debug!(%error, "connection closed");
+    } else {
+        tracing::warn!(%error, "connection closed");
+    }
 }
 
 const fn sender(cluster_id: &str) -> RequestSender<'_> {

@@ -1,9 +1,8 @@
 //! The requests that change nothing, and that a replica leaves to its host.
 
-use super::client::DESCRIBE;
-use super::host::Result;
+use super::client::{CONTROLLERS, DESCRIBE};
+use super::host::{Result, dynamic_voter};
 use bytes::Bytes;
-use kafka_coordination::kraft::format::DynamicVoter;
 use kafka_coordination::kraft::{DescribeVersion, Replica, ReplicaRole};
 use kafka_coordination::wire::kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_coordination::wire::kafka_protocol::messages::{
@@ -18,8 +17,6 @@ use kafka_coordination::{Clock, ErrorCode};
 use std::fmt::Write;
 
 const APIS: [ApiKey; 3] = [ApiKey::ApiVersions, ApiKey::DescribeQuorum, ApiKey::DescribeCluster];
-/// The `endpoint_type` of controllers.
-const CONTROLLERS: i8 = 2;
 
 /// Returns the response to a request, or `None` if it is of another API.
 pub(crate) fn respond(
@@ -71,9 +68,7 @@ fn describe_voters(replica: &Replica) -> Result<String> {
     };
     let mut text = format!("leader {leader_id}\n");
     for voter in replica.control_log().voters() {
-        let at = voter.endpoints.get(&replica.config().listener).ok_or("a voter has no address")?;
-        let directory_id = voter.key.directory_id.ok_or("a voter has no directory id")?;
-        writeln!(text, "{}", DynamicVoter::new(voter.key.id, &*at.host, at.port, directory_id)?)?;
+        writeln!(text, "{}", dynamic_voter(voter)?)?;
     }
     Ok(text)
 }

@@ -1,14 +1,5 @@
-//! A [`Disk`] in a directory of a Unix file system. Its files are no promised format: a later release
-//! of this example may not read them.
-//!
-//! | file | content |
-//! | --- | --- |
-//! | `identity` | the node, and the cluster id |
-//! | `quorum-state` | the election state |
-//! | `synced-end-offset` | that offset, and its complement as a check |
-//! | `diverged` | nothing: it marks a node that has stopped with `Fatal::Diverged` |
-//! | `OFFSET.log` | a segment: the batches from this offset on |
-//! | `OFFSET-EPOCH.checkpoint` | a snapshot |
+//! A [`Disk`] in a directory of a Unix file system. Its files are a promised format, which
+//! `docs/modules/kraft-formats.md` describes.
 
 use super::host::{Disk, Identity};
 use bytes::Bytes;
@@ -17,7 +8,7 @@ use kafka_coordination::kraft::message::LogBatch;
 use kafka_coordination::kraft::{ElectionState, Persist};
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::fs::{self, File};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -26,6 +17,7 @@ const IDENTITY: &str = "identity";
 const ELECTION: &str = "quorum-state";
 const DIVERGED: &str = "diverged";
 const SYNCED_END_OFFSET: &str = "synced-end-offset";
+const TEMPORARY: &str = "temporary";
 /// The next batch starts a new segment once the last one has this size.
 const SEGMENT_BYTES: u64 = 8 << 20;
 /// Only a snapshot can be larger. The rest of any other file is not read.
@@ -35,6 +27,8 @@ pub(crate) struct FileDisk {
     path: PathBuf,
     /// It is locked while it is open.
     directory: File,
+    /// It stays open, so that a commit needs no descriptor, of which the host may have left none.
+    synced_end_offset: Option<File>,
     /// By the base offset in their names.
     segments: BTreeMap<i64, Segment>,
     snapshots: BTreeMap<OffsetAndEpoch, u64>,
@@ -63,12 +57,15 @@ impl FileDisk {
     /// Opens a directory that exists, and changes nothing in it.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let directory = File::open(path)?;
-        directory.try_lock().map_err(|error| invalid("another process may use it", error))?;
+        directory
+            .try_lock()
+            .map_err(|error| invalid("another node or another process may use it", error))?;
         // The last process may have been killed between a rename and its sync.
         directory.sync_all()?;
         let mut disk = Self {
             path: path.into(),
             directory,
+            synced_end_offset: None,
             segments: BTreeMap::new(),
             snapshots: BTreeMap::new(),
         };
@@ -76,7 +73,7 @@ impl FileDisk {
             let entry = entry?;
             let name = entry.file_name().into_string().unwrap_or_default();
             if let Some(base_offset) = parse_segment_name(&name) {
-                let file = File::options().read(true).append(true).open(entry.path())?;
+                let file = disk.open_file(&name, File::options().read(true).append(true))?;
                 disk.segments.insert(base_offset, Segment { file, batches: Vec::new() });
             } else if let Some(id) = parse_snapshot_name(&name) {
                 disk.snapshots.insert(id, entry.metadata()?.len());
@@ -108,8 +105,15 @@ impl FileDisk {
         Ok(())
     }
 
+    fn open_file(&self, name: &str, options: &OpenOptions) -> io::Result<File> {
+        let path = self.path.join(name);
+        options.open(&path).map_err(|error| {
+            io::Error::new(error.kind(), format!("{} cannot be opened: {error}", path.display()))
+        })
+    }
+
     fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        match File::open(self.path.join(name)) {
+        match self.open_file(name, File::options().read(true)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             file => read(&file?, 0, MAX_FILE_BYTES).map(Some),
         }
@@ -117,17 +121,24 @@ impl FileDisk {
 
     /// After a crash, the file has all of its old content, or all of the new one.
     fn replace_file(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let temporary = self.path.join("temporary");
-        let mut file = File::create(&temporary)?;
+        let mut file =
+            self.open_file(TEMPORARY, File::options().write(true).create(true).truncate(true))?;
         file.write_all(bytes)?;
         file.sync_all()?;
-        fs::rename(temporary, self.path.join(name))?;
+        fs::rename(self.path.join(TEMPORARY), self.path.join(name))?;
         self.directory.sync_all()
     }
 
     fn delete_file(&self, name: &str) -> io::Result<()> {
         fs::remove_file(self.path.join(name))?;
         self.directory.sync_all()
+    }
+}
+
+impl Drop for FileDisk {
+    fn drop(&mut self) {
+        // Closing would not do while a child process that has not called `exec` yet has a copy.
+        let _is_unlocked_by_closing = self.directory.unlock();
     }
 }
 
@@ -180,9 +191,13 @@ impl Disk for FileDisk {
     }
 
     fn store_synced_end_offset(&mut self, offset: i64) -> io::Result<()> {
+        let file = match self.synced_end_offset.take() {
+            Some(file) => file,
+            None => self.open_file(SYNCED_END_OFFSET, File::options().write(true).create(true))?,
+        };
+        let file = self.synced_end_offset.insert(file);
         // A write within one sector is atomic, and takes one sync less than a rename.
-        let path = self.path.join(SYNCED_END_OFFSET);
-        let mut file = File::options().write(true).create(true).truncate(false).open(path)?;
+        file.rewind()?;
         file.write_all(&with_complement(offset))?;
         file.sync_data()
     }
@@ -203,8 +218,9 @@ impl Disk for FileDisk {
         if self.segments.values().next_back().is_none_or(|last| last.size() >= SEGMENT_BYTES) {
             // A crash must not keep a batch after a lost one.
             self.sync_log()?;
-            let path = self.path.join(segment_name(batch.base_offset));
-            let file = File::options().read(true).append(true).create_new(true).open(path)?;
+            let name = segment_name(batch.base_offset);
+            let file =
+                self.open_file(&name, File::options().read(true).append(true).create_new(true))?;
             self.directory.sync_all()?;
             self.segments.insert(batch.base_offset, Segment { file, batches: Vec::new() });
         }
@@ -248,7 +264,7 @@ impl Disk for FileDisk {
     }
 
     fn read_snapshot(&self, id: OffsetAndEpoch, position: u64, length: usize) -> io::Result<Bytes> {
-        let file = File::open(self.path.join(snapshot_name(id)))?;
+        let file = self.open_file(&snapshot_name(id), File::options().read(true))?;
         Ok(read(&file, position, length as u64)?.into())
     }
 

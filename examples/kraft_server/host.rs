@@ -1,14 +1,15 @@
 //! The host of a `Replica`. It executes the replica's effects on a [`Disk`] and the state machine,
-//! and leaves the messages in its outputs. `docs/modules/kraft.md` explains each step.
+//! and leaves the messages in its outputs. `docs/modules/kraft-host.md` explains each step.
 
-use super::state_machine::StateMachine;
+use super::error::{BoxError, Error, ErrorKind};
+use super::machine::{self, SnapshotWriter, StateMachine};
 use bytes::Bytes;
 use kafka_coordination::kraft::format::{Address, DynamicVoter};
 use kafka_coordination::kraft::log::{
     ControlRecord, OffsetAndEpoch, SnapshotHeader, SnapshotReader, decode_log_batches,
-    encode_data_batch, encode_log_batch, encode_snapshot_footer, encode_snapshot_header,
+    encode_log_batch,
 };
-use kafka_coordination::kraft::message::{LogBatch, Node, Request};
+use kafka_coordination::kraft::message::{Answer, LogBatch, Node, Request, Response};
 use kafka_coordination::kraft::voters::{
     DirectoryId, KRaftVersion, ListenerName, VoterNode, VoterSet,
 };
@@ -16,11 +17,11 @@ use kafka_coordination::kraft::{
     Correlation, Discard, ElectionState, Fatal, Persist, QuorumConfig, Recovery, Replica,
     ReplicaConfig, ReplicaEffect, Reply, Storage,
 };
-use kafka_coordination::{Clock, Monotonic, Random, RequestId, Timestamp};
+use kafka_coordination::{Clock, ErrorCode, Monotonic, Random, RequestId, Timestamp};
 use std::collections::BTreeMap;
 use std::io;
 
-pub(crate) type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = BoxError> = std::result::Result<T, E>;
 
 pub(crate) const LISTENER: &str = "CONTROLLER";
 /// A download is kept in memory.
@@ -28,7 +29,7 @@ const MAX_DOWNLOAD_BYTES: usize = 1 << 30;
 const DIVERGED: &str = "the node does not start while its directory has the file `diverged`. Its log \
     has committed records that the leader lacks, so keep this disk. If the leader is right, move the \
     directory aside, and join with a new one. If this log is right, stop the nodes that have the other \
-    log, and only then delete that file. This program cannot rebuild a quorum from one disk";
+    log, and only then delete that file. A node cannot rebuild a quorum from one disk";
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
@@ -112,19 +113,24 @@ pub(crate) enum Outcome {
 
 /// One node. Pass an input to it or to its replica, and then call `execute_effects`. After an error,
 /// drop the node, and start a new one on the same disk.
-pub(crate) struct Host<D, R> {
+pub(crate) struct Host<D, R, S> {
     pub(crate) replica: Replica,
-    /// It can lag behind the quorum, also on a leader that is cut off.
-    pub(crate) state: StateMachine,
+    /// It can lag behind the quorum, also on a leader that is cut off. It is dropped before `disk`,
+    /// so that no other node starts there while it lives.
+    pub(crate) state: S,
     /// The messages to send, in order.
     pub(crate) outputs: Vec<Output>,
     pub(crate) disk: D,
     pub(crate) random: R,
-    settings: Settings,
     /// The end offset and the epoch of the last batch in `state`.
-    applied: OffsetAndEpoch,
+    pub(crate) applied: OffsetAndEpoch,
     /// The epoch that this node leads, once `state` has all records of earlier epochs.
-    leader_epoch: Option<i32>,
+    pub(crate) leader_epoch: Option<i32>,
+    /// Whether the replica has completed its shutdown.
+    pub(crate) is_shut_down: bool,
+    settings: Settings,
+    /// The first high watermark that a leader has named since the start.
+    catch_up_offset: Option<i64>,
     /// The open commands, by the offset and the epoch of their record.
     commands: BTreeMap<OffsetAndEpoch, RequestId>,
     /// The snapshot that is being downloaded.
@@ -142,9 +148,10 @@ pub(crate) fn format(
 ) -> Result<DynamicVoter> {
     check_not_diverged(disk)?;
     if disk.identity()?.is_some() || disk.election()?.is_some() {
-        return Err("the disk is formatted already".into());
+        return Err(Error::new(ErrorKind::AlreadyFormatted, "the disk is formatted already").into());
     }
-    let node = DynamicVoter::new(node_id, address.host, address.port, DirectoryId::random(random))?;
+    let node = DynamicVoter::new(node_id, address.host, address.port, DirectoryId::random(random))
+        .map_err(|error| Error::new(ErrorKind::InvalidInput, error.to_string()))?;
     if node.host().parse().is_ok_and(|ip: std::net::IpAddr| ip.is_unspecified()) {
         tracing::warn!("{} is a wildcard, at which no other machine reaches a node", node.host());
     }
@@ -156,12 +163,14 @@ pub(crate) fn format(
 /// Stores the bootstrap checkpoint. Each first voter gets the same one, and no later node gets any.
 pub(crate) fn bootstrap(disk: &mut impl Disk, voters: VoterSet, now: Timestamp) -> Result<()> {
     check_not_diverged(disk)?;
-    let node = disk.identity()?.ok_or("the disk is not formatted")?.node;
+    let node = identity(disk)?.node;
     if !voters.is_voter(&voter_node(&node).key) {
-        return Err(format!("this node, {node}, is not among the first voters").into());
+        let message = format!("this node, {node}, is not among the first voters");
+        return Err(Error::new(ErrorKind::InvalidInput, message).into());
     }
     if disk.election()?.is_some() {
-        return Err("the node has run before. Keep this disk: a new quorum needs new ones".into());
+        let message = "the node has run before. Keep this disk: a new quorum needs new ones";
+        return Err(Error::new(ErrorKind::AlreadyFormatted, message).into());
     }
     let header = SnapshotHeader {
         last_contained_log_timestamp: now,
@@ -169,24 +178,37 @@ pub(crate) fn bootstrap(disk: &mut impl Disk, voters: VoterSet, now: Timestamp) 
         voters: Some(voters),
     };
     let id = OffsetAndEpoch::BOOTSTRAP;
-    Ok(disk.store_snapshot(id, &encode_snapshot(id, &header, &[], now)?)?)
+    Ok(disk.store_snapshot(id, &SnapshotWriter::new(&header, id.epoch, now)?.finish()?)?)
+}
+
+pub(crate) fn identity(disk: &impl Disk) -> Result<Identity> {
+    let not_formatted = || Error::new(ErrorKind::NotFormatted, "the disk is not formatted");
+    Ok(disk.identity()?.ok_or_else(not_formatted)?)
 }
 
 pub(crate) fn voter_node(node: &DynamicVoter) -> VoterNode {
     node.to_voter_node(&ListenerName::new(LISTENER))
 }
 
-impl<D: Disk, R: Random> Host<D, R> {
+/// A voter as `format` has returned it.
+pub(crate) fn dynamic_voter(voter: &VoterNode) -> Result<DynamicVoter> {
+    let at = voter.endpoints.get(&ListenerName::new(LISTENER)).ok_or("a voter has no address")?;
+    let directory_id = voter.key.directory_id.ok_or("a voter has no directory id")?;
+    Ok(DynamicVoter::new(voter.key.id, &*at.host, at.port, directory_id)?)
+}
+
+impl<D: Disk, R: Random, S: StateMachine> Host<D, R, S> {
     /// Starts a node, for the first time or after a crash. `nodes` has the address of each node.
     pub(crate) fn start(
         settings: Settings,
         nodes: &[Address],
+        state: S,
         mut disk: D,
         mut random: R,
         clock: &impl Clock,
     ) -> Result<Self> {
         check_not_diverged(&disk)?;
-        let Identity { cluster_id, node } = disk.identity()?.ok_or("the disk is not formatted")?;
+        let Identity { cluster_id, node } = identity(&disk)?;
         let VoterNode { endpoints, supported_versions, .. } = voter_node(&node);
         let quorum = QuorumConfig {
             local_id: Some(node.node_id()),
@@ -219,29 +241,56 @@ impl<D: Disk, R: Random> Host<D, R> {
 
         let mut host = Self {
             replica,
-            state: StateMachine::default(),
+            state,
             outputs: Vec::new(),
             disk,
             random,
-            settings,
             applied: OffsetAndEpoch::BOOTSTRAP,
             leader_epoch: None,
+            is_shut_down: false,
+            settings,
+            catch_up_offset: None,
             commands: BTreeMap::new(),
             download: Vec::new(),
             next_deletion: None,
         };
+        // A persistent store can be ahead, and the replica loads nothing if there is no snapshot.
+        host.restore(host.replica.log().latest_snapshot().unwrap_or(OffsetAndEpoch::BOOTSTRAP))?;
         host.replica.handle_timeout(&mut host.random, clock.monotonic());
         host.execute_effects(clock)?;
         Ok(host)
     }
 
-    /// Appends a client's command. An [`Output::Outcome`] with this id follows.
-    pub(crate) fn submit(&mut self, id: RequestId, command: Bytes, now: Monotonic) {
-        if let Some(record) = self.append(command, now) {
-            self.commands.insert(record, id);
-        } else {
-            self.outputs.push(Output::Outcome(id, Outcome::Rejected));
+    /// Whether `state` has had all that was committed when this node first reached a leader.
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.catch_up_offset.is_some_and(|offset| self.applied.offset >= offset)
+    }
+
+    pub(crate) fn handle_response(
+        &mut self,
+        sent: Correlation,
+        response: Response,
+        now: Monotonic,
+    ) {
+        // The replica's own high watermark is never above the end of its log, however short that is.
+        if let Response::Fetch(Answer { partition: Some(fetched), .. }) = &response
+            && fetched.error == ErrorCode::None
+        {
+            let high_watermark = fetched.body.high_watermark.filter(|&offset| offset > 0);
+            self.catch_up_offset = self.catch_up_offset.or(high_watermark);
         }
+        self.replica.handle_response(sent, response, &mut self.random, now);
+    }
+
+    /// Appends a command, and returns its offset unless it is rejected. An [`Output::Outcome`] with
+    /// this id follows. The command must fit into a batch, or each retry is rejected too.
+    pub(crate) fn submit(&mut self, id: RequestId, command: Bytes, now: Monotonic) -> Option<i64> {
+        let Some(record) = self.append(command, now) else {
+            self.outputs.push(Output::Outcome(id, Outcome::Rejected));
+            return None;
+        };
+        self.commands.insert(record, id);
+        Some(record.offset)
     }
 
     fn append(&mut self, command: Bytes, now: Monotonic) -> Option<OffsetAndEpoch> {
@@ -262,7 +311,7 @@ impl<D: Disk, R: Random> Host<D, R> {
         match self.replica.fatal() {
             Some(fatal @ Fatal::Diverged { .. }) => {
                 self.disk.mark_diverged();
-                return Err(format!("{fatal}: {DIVERGED}").into());
+                return Err(Error::new(ErrorKind::Diverged, format!("{fatal}: {DIVERGED}")).into());
             }
             Some(fatal) => return Err((*fatal).into()),
             None => {}
@@ -314,8 +363,10 @@ impl<D: Disk, R: Random> Host<D, R> {
                 self.replica.snapshot_installed(id, records, &mut self.random, clock.monotonic());
             }
             ReplicaEffect::LoadSnapshot(id) => {
-                self.state = load_snapshot(&self.disk, id)?;
-                self.applied = id;
+                // The start has restored the latest snapshot already.
+                if id != self.applied {
+                    self.restore(id)?;
+                }
                 self.replica.applied(id.offset, &mut self.random, clock.monotonic());
             }
             ReplicaEffect::Deliver { from, to } => {
@@ -328,7 +379,11 @@ impl<D: Disk, R: Random> Host<D, R> {
                 for id in std::mem::take(&mut self.commands).into_values() {
                     self.outputs.push(Output::Outcome(id, Outcome::Unknown));
                 }
+                if is_local {
+                    self.catch_up_offset = Some(self.applied.offset);
+                }
             }
+            ReplicaEffect::ShutdownCompleted { .. } => self.is_shut_down = true,
             ReplicaEffect::StartEpoch { .. } | ReplicaEffect::HighWatermark(_) => {}
             effect => return Err(format!("this host does not execute {effect:?}").into()),
         }
@@ -345,6 +400,17 @@ impl<D: Disk, R: Random> Host<D, R> {
             bytes = self.disk.read_snapshot(read.snapshot, read.position.try_into()?, length)?;
         }
         self.outputs.push(Output::Reply(id, reply, bytes));
+        Ok(())
+    }
+
+    fn restore(&mut self, id: OffsetAndEpoch) -> Result<()> {
+        let mut records = Vec::new();
+        // `kafka-storage format` writes records into this checkpoint, which were never committed.
+        if id != OffsetAndEpoch::BOOTSTRAP {
+            records = data_records(&self.disk.read_snapshot(id, 0, usize::MAX)?)?;
+        }
+        machine::restore(&mut self.state, id.offset, records)?;
+        self.applied = id;
         Ok(())
     }
 
@@ -365,10 +431,10 @@ impl<D: Disk, R: Random> Host<D, R> {
 
     fn apply(&mut self, batch: &LogBatch) -> Result<()> {
         for (offset, command) in (batch.base_offset..).zip(batch.values()?) {
-            let response = self.state.apply(&command);
+            let response = machine::call("apply", offset, || self.state.apply(offset, &command))?;
             // The epoch tells an own record from one of another leader at the same offset.
             if let Some(id) = self.commands.remove(&OffsetAndEpoch::new(offset, batch.epoch)) {
-                self.outputs.push(Output::Outcome(id, Outcome::Applied(response)));
+                self.outputs.push(Output::Outcome(id, Outcome::Applied(response.into())));
             }
         }
         Ok(())
@@ -383,7 +449,9 @@ impl<D: Disk, R: Random> Host<D, R> {
             return Ok(());
         }
         let header = self.replica.control_log().snapshot_header(id.offset, now)?;
-        let bytes = encode_snapshot(id, &header, &self.state.snapshot(), now)?;
+        let mut snapshot = SnapshotWriter::new(&header, id.epoch, now)?;
+        machine::call("snapshot", id.offset, || self.state.snapshot(id.offset, &mut snapshot))?;
+        let bytes = snapshot.finish()?;
         self.disk.store_snapshot(id, &bytes)?;
         self.replica.snapshot_made(id);
         let retention_ms = self.settings.snapshot_retention_ms.into();
@@ -409,7 +477,7 @@ impl<D: Disk, R: Random> Host<D, R> {
 
 /// A replica starts without its high watermark, so it would delete the records that the leader lacks.
 fn check_not_diverged(disk: &impl Disk) -> Result<()> {
-    if disk.is_diverged()? { Err(DIVERGED.into()) } else { Ok(()) }
+    if disk.is_diverged()? { Err(Error::new(ErrorKind::Diverged, DIVERGED).into()) } else { Ok(()) }
 }
 
 /// Reads all that is stored. It changes nothing, so a damaged disk stays as it is.
@@ -477,29 +545,4 @@ fn data_records(snapshot: &Bytes) -> Result<Vec<Bytes>> {
         records.extend(batch?.values()?);
     }
     Ok(records)
-}
-
-fn load_snapshot(disk: &impl Disk, id: OffsetAndEpoch) -> Result<StateMachine> {
-    // `kafka-storage format` writes records into this checkpoint, which were never committed.
-    if id == OffsetAndEpoch::BOOTSTRAP {
-        return Ok(StateMachine::default());
-    }
-    StateMachine::restore(&data_records(&disk.read_snapshot(id, 0, usize::MAX)?)?)
-}
-
-/// A snapshot is a header with the voters, the state as data batches, and a footer.
-pub(crate) fn encode_snapshot(
-    id: OffsetAndEpoch,
-    header: &SnapshotHeader,
-    records: &[Bytes],
-    now: Timestamp,
-) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let mut offset = encode_snapshot_header(header, id.epoch, now, &mut bytes)?;
-    for chunk in records.chunks(1_000) {
-        encode_data_batch(offset, id.epoch, now, chunk, &mut bytes)?;
-        offset += i64::try_from(chunk.len())?;
-    }
-    encode_snapshot_footer(offset, id.epoch, now, &mut bytes)?;
-    Ok(bytes)
 }

@@ -1,11 +1,12 @@
 //! Lookups of names. One takes five seconds if the first name server is dead, and none can be
 //! cancelled. No address is cached, since that of a pod changes.
 
+use super::pending::lock;
 use kafka_coordination::kraft::format::Address;
 use std::collections::HashMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// The least time between two warnings about one address.
@@ -64,8 +65,4 @@ impl Resolver {
             );
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

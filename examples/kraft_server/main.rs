@@ -1,39 +1,58 @@
 //! A replicated state machine, with files and TCP. `docs/modules/kraft.md` starts three nodes.
 //!
-//! **Copy this folder to the `src` of a new package, and replace `state_machine.rs`.** The package
-//! needs the edition 2024, `kafka-coordination` with the feature `wire`, `bytes`, `tracing` and
-//! `tracing-subscriber`.
+//! **To run a node in your own program, link the package `kafka-coordination-quorum`.** It is the
+//! files of this folder, apart from this one, `adapter.rs` and `state_machine.rs`.
 //!
-//! The files of a node and the frames of a command are no promised format. Whoever reaches the port
-//! of a node can change its state and its voters, so keep it in a private network.
+//! You can also copy the folder to the `src` of a new package, and replace `state_machine.rs`. That
+//! package needs the edition 2024, `kafka-coordination` with the feature `wire`, `bytes`, `tracing`
+//! and `tracing-subscriber`.
+//!
+//! Whoever reaches the port of a node can change its state and its voters, so keep it in a private
+//! network.
 
 #![allow(
     clippy::std_instead_of_alloc,
     clippy::std_instead_of_core,
     reason = "a program, which has the standard library"
 )]
+#![allow(dead_code, unreachable_pub, reason = "the package exports more than this program calls")]
 
+mod adapter;
 mod bind;
+mod calls;
 mod client;
 mod connection;
 mod describe;
+mod error;
 mod files;
+mod forward;
 mod host;
+mod listen;
 mod lookup;
+mod machine;
+mod node;
+mod pending;
+mod proposals;
 mod route;
 mod server;
+mod setup;
 mod state_machine;
 
-use files::FileDisk;
-use host::{Host, LISTENER, Result, Settings, voter_node};
+use client::{Change, Client};
+use host::Result;
 use kafka_coordination::kraft::format::{Address, DynamicVoters};
-use kafka_coordination::kraft::voters::ListenerName;
-use kafka_coordination::{Clock, SeededRandom, SystemClock};
+use node::Node;
+use setup::Config;
+use state_machine::StateMachine;
 use std::fmt::Display;
-use std::hash::{BuildHasher, RandomState};
+use std::fs::{self, File};
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::str::FromStr;
+use std::time::Duration;
+
+/// Inbound connections leave this many descriptors to new files and to outbound requests.
+const RESERVED_DESCRIPTORS: usize = 64;
 
 const USAGE: &str = "the arguments are one of:
   format DIRECTORY CLUSTER_ID NODE_ID HOST:PORT   prints the new VOTER
@@ -58,46 +77,40 @@ fn main() -> ExitCode {
 }
 
 fn execute(arguments: &[&str]) -> Result<()> {
-    let clock = SystemClock::new();
-    // Directory ids and election timeouts must differ between nodes, but need not be secret.
-    let mut random = SeededRandom::new(RandomState::new().hash_one(0));
     match *arguments {
         ["format" | "bootstrap" | "run", ..] if !cfg!(unix) => {
             Err("a node needs Unix or WSL, since it has to sync its directory".into())
         }
         ["format", directory, cluster_id, node_id, address] => {
-            let (ids, address) = ((cluster_id, parse(node_id)?), parse(address)?);
-            std::fs::create_dir_all(directory)?;
-            let voter = host::format(&mut open(directory)?, ids, address, &mut random)?;
+            let voter = setup::format(directory, cluster_id, parse(node_id)?, address)?;
             Ok(writeln!(io::stdout(), "{voter}")?)
         }
         ["bootstrap", directory, voters] => {
-            let voters = parse::<DynamicVoters>(voters)?.to_voter_set(&ListenerName::new(LISTENER));
-            host::bootstrap(&mut open(directory)?, voters, clock.timestamp())
+            let voters: Vec<_> = parse::<DynamicVoters>(voters)?.iter().cloned().collect();
+            Ok(setup::bootstrap(directory, &voters)?)
         }
         ["run", directory, nodes, ref settings @ ..] => {
-            let (settings, nodes) = (parse_settings(settings)?, parse_nodes(nodes)?);
-            server::run(|| Host::start(settings, &nodes, open(directory)?, random, &clock), clock)
+            let mut config = Config::new(directory, nodes.split(','));
+            settings.iter().try_for_each(|setting| set(&mut config, setting))?;
+            fit_connections(&mut config);
+            let node = Node::start_with(config, StateMachine::default)?;
+            Ok(node.stopped().wait()?)
         }
         ["send", nodes, ref words @ ..] => {
-            let response = client::send(&parse_nodes(nodes)?, words.join(" ").as_bytes())?;
+            let response = Client::new(&parse_nodes(nodes)?).send(words.join(" ").as_bytes())?;
             Ok(io::stdout().write_all(&[&*response, b"\n"].concat())?)
         }
         ["describe", nodes] => {
-            Ok(io::stdout().write_all(&client::describe(&parse_nodes(nodes)?)?)?)
+            Ok(io::stdout().write_all(&Client::new(&parse_nodes(nodes)?).describe()?)?)
         }
         ["add-voter", nodes, voter] => {
-            client::add_voter(&parse_nodes(nodes)?, voter_node(&parse(voter)?))
+            Client::new(&parse_nodes(nodes)?).change(&Change::Add(parse(voter)?))
         }
         ["remove-voter", nodes, voter] => {
-            client::remove_voter(&parse_nodes(nodes)?, voter_node(&parse(voter)?).key)
+            Client::new(&parse_nodes(nodes)?).change(&Change::Remove(parse(voter)?))
         }
         _ => Err(USAGE.into()),
     }
-}
-
-fn open(directory: &str) -> Result<FileDisk> {
-    Ok(FileDisk::open(directory.as_ref()).map_err(|error| format!("{directory}: {error}"))?)
 }
 
 fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T> {
@@ -108,19 +121,28 @@ fn parse_nodes(nodes: &str) -> Result<Vec<Address>> {
     nodes.split(',').map(parse).collect()
 }
 
-fn parse_settings(words: &[&str]) -> Result<Settings> {
-    let mut settings = Settings {
-        records_per_snapshot: 10_000,
-        snapshot_retention_ms: 300_000,
-        append_linger_ms: 0,
-    };
-    for word in words {
-        match word.split_once('=') {
-            Some(("records_per_snapshot", count)) => settings.records_per_snapshot = parse(count)?,
-            Some(("snapshot_retention_ms", ms)) => settings.snapshot_retention_ms = parse(ms)?,
-            Some(("append_linger_ms", ms)) => settings.append_linger_ms = parse(ms)?,
-            _ => return Err(USAGE.into()),
+fn set(config: &mut Config, setting: &str) -> Result<()> {
+    match setting.split_once('=') {
+        Some(("records_per_snapshot", count)) => config.records_per_snapshot = parse(count)?,
+        Some(("snapshot_retention_ms", ms)) => {
+            config.snapshot_retention = Duration::from_millis(parse::<u32>(ms)?.into());
         }
+        Some(("append_linger_ms", ms)) => config.append_linger_ms = parse(ms)?,
+        _ => return Err(USAGE.into()),
     }
-    Ok(settings)
+    Ok(())
+}
+
+/// Lowers the connections to what the limit on open files allows, since a node stops if it cannot
+/// open a file. The standard library cannot read that limit, so this opens as many descriptors and
+/// closes them again. Only a program that owns its process may do that.
+fn fit_connections(config: &mut Config) {
+    // The node keeps the files of its directory open. If it cannot list them, its start says why.
+    let Ok(files) = fs::read_dir(&config.directory).map(Iterator::count) else { return };
+    let wanted = config.max_connections + RESERVED_DESCRIPTORS + files;
+    let opened = (0..wanted).map_while(|_| File::open(&config.directory).ok());
+    let free = opened.collect::<Vec<_>>().len().saturating_sub(files);
+    // Even a very low limit has to leave connections for the other nodes.
+    let allowed = free - RESERVED_DESCRIPTORS.min(free / 2);
+    config.max_connections = allowed.clamp(Config::MIN_CONNECTIONS, config.max_connections);
 }

@@ -1,6 +1,6 @@
 //! The replicated state, here a set of topic names. **Replace this file by your own.**
 //!
-//! The other files use only `Default` and the three functions.
+//! `adapter.rs` and `main.rs` use only `Default` and the three functions.
 
 use super::host::Result;
 use bytes::Bytes;

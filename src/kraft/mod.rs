@@ -1,7 +1,8 @@
 //! The metadata quorum (KIP-595, KIP-853): its voters, its elections, and its high watermark.
 //!
-//! Start at [`Replica`], one member of the quorum. The repository's `docs/modules/kraft.md` has the
-//! steps of its host, and `examples/kraft_server` is a host to copy.
+//! Start at [`Replica`], one member of the quorum. The repository's `docs/modules/kraft-host.md` has
+//! the steps of its host. The package `kafka-coordination-quorum` is a host to link, with files and
+//! TCP: see `docs/modules/kraft.md`.
 //!
 //! The other types are the replica's components. This example has two of them, the voter set and the
 //! leader's state.

@@ -1,10 +1,15 @@
 //! The host of `examples/kraft_server`, through power failures at any step of its disk, failed syncs,
 //! partitions, delays, lost records and changes of the voters. `STORAGE_SEEDS` is the number of runs,
-//! and `STORAGE_SEED` replays one. `tests/controllers` runs the whole program.
+//! and `STORAGE_SEED` replays one. `tests/controllers` runs the whole program, and
+//! `examples/quorum/tests` the package that has the same files.
 
 #[cfg(feature = "wire")]
 #[path = "../../examples/kraft_server/bind.rs"]
 mod bind;
+#[cfg(feature = "wire")]
+#[allow(dead_code, reason = "only the package uses all of it")]
+#[path = "../../examples/kraft_server/calls.rs"]
+mod calls;
 #[cfg(feature = "wire")]
 #[allow(dead_code, reason = "only the program is a client")]
 #[path = "../../examples/kraft_server/client.rs"]
@@ -23,8 +28,21 @@ mod example;
 #[path = "../../examples/kraft_server/files.rs"]
 mod files;
 #[cfg(feature = "wire")]
+#[path = "../../examples/kraft_server/forward.rs"]
+mod forward;
+#[cfg(feature = "wire")]
+#[path = "../../examples/kraft_server/listen.rs"]
+mod listen;
+#[cfg(feature = "wire")]
 #[path = "../../examples/kraft_server/lookup.rs"]
 mod lookup;
+#[cfg(feature = "wire")]
+#[allow(dead_code, unreachable_pub, reason = "only the package uses all of it")]
+#[path = "../../examples/kraft_server/pending.rs"]
+mod pending;
+#[cfg(feature = "wire")]
+#[path = "../../examples/kraft_server/proposals.rs"]
+mod proposals;
 #[cfg(feature = "wire")]
 #[path = "../../examples/kraft_server/route.rs"]
 mod route;
@@ -33,6 +51,8 @@ mod route;
 #[path = "../../examples/kraft_server/server.rs"]
 mod server;
 
+#[cfg(feature = "wire")]
+mod forwarding;
 #[cfg(feature = "wire")]
 mod listening;
 // These test `files`, which needs Unix.
@@ -54,8 +74,14 @@ use crate::damage::{EMPTIED_VOTER, damage};
 use crate::events::without_host_mistakes;
 use crate::seed::storage_seeds;
 use bytes::Bytes;
+#[cfg(feature = "wire")]
+use example::error;
 use example::host::{self, Disk, Outcome, Output, Result, Settings};
+#[cfg(feature = "wire")]
+use example::machine;
+use example::machine::SnapshotWriter;
 use example::simulation::{Input, Quorum, SETTINGS};
+use example::state_machine::StateMachine;
 use kafka_coordination::kraft::Fatal;
 use kafka_coordination::kraft::log::{OffsetAndEpoch, SnapshotHeader};
 use kafka_coordination::kraft::message::Response;
@@ -391,7 +417,10 @@ fn another_fatal_error_leaves_no_marker() -> Result<()> {
     quorum.crash(2)?;
     let (disk, clock) = (quorum.nodes[&2].disk.clone(), &quorum.clock);
     let nodes = ["a:1".parse()?];
-    let start = || host::Host::start(SETTINGS, &nodes, disk.clone(), SeededRandom::new(0), clock);
+    let start = || {
+        let (state, random) = (StateMachine::default(), SeededRandom::new(0));
+        host::Host::start(SETTINGS, &nodes, state, disk.clone(), random, clock)
+    };
     let mut host = start()?;
     let Some(Output::Send(correlation, ..)) = host.outputs.pop() else { panic!("no fetch") };
     let denial = Response::Failed(ErrorCode::ClusterAuthorizationFailed);
@@ -424,6 +453,41 @@ fn a_slow_download_ends_only_within_the_retention_of_its_snapshot() -> Result<()
     Ok(())
 }
 
+/// A fetch carries three batches here, and the replica's own high watermark follows each.
+#[test]
+fn a_node_has_caught_up_only_after_its_whole_backlog() -> Result<()> {
+    let settings = Settings { records_per_snapshot: u32::MAX, ..SETTINGS };
+    let mut quorum = Quorum::new(3, &[1, 2, 3], settings, 0)?;
+    quorum.advance(10_000)?;
+    let leader = quorum.leader().ok_or("there is no leader")?;
+    let follower = leader % 3 + 1;
+    quorum.crash(follower)?;
+    for name in 0..60 {
+        quorum.request(leader, |id| Input::Command(id, format!("create {name}").into()));
+        quorum.advance(100)?;
+    }
+    let progress = |quorum: &Quorum, id| {
+        let host = quorum.nodes[&id].host.as_ref().unwrap();
+        (host.state.topics.len(), host.is_caught_up())
+    };
+    quorum.start(follower)?;
+    let mut seen = BTreeSet::new();
+    for _ in 0..5_000 {
+        seen.insert(progress(&quorum, follower));
+        quorum.advance(1)?;
+    }
+    assert!(seen.len() > 15 && seen.contains(&(60, true)), "{seen:?}");
+    assert!(seen.iter().all(|&(count, is_caught_up)| count == 60 || !is_caught_up), "{seen:?}");
+
+    // Without a quorum, one node stays caught up, and one that starts again never is.
+    (1..=3).filter(|&id| id != follower).try_for_each(|id| quorum.crash(id))?;
+    quorum.node(leader)?.is_cut_off = true;
+    quorum.start(leader)?;
+    quorum.advance(30_000)?;
+    assert_eq!([follower, leader].map(|id| progress(&quorum, id)), [(60, true), (0, false)]);
+    Ok(())
+}
+
 /// `kafka-storage format` writes such records.
 #[test]
 fn the_records_of_the_bootstrap_checkpoint_are_not_applied() -> Result<()> {
@@ -435,7 +499,9 @@ fn the_records_of_the_bootstrap_checkpoint_are_not_applied() -> Result<()> {
         kraft_version: KRaftVersion::V1,
         voters: Some(VoterSet::new([node.voter.clone()])),
     };
-    node.disk.store_snapshot(id, &host::encode_snapshot(id, &header, &["feature".into()], now)?)?;
+    let mut snapshot = SnapshotWriter::new(&header, id.epoch, now)?;
+    snapshot.write("feature")?;
+    node.disk.store_snapshot(id, &snapshot.finish()?)?;
     quorum.start(1)?;
     quorum.advance(5_000)?;
     let read = quorum.request(1, |id| Input::Command(id, "list".into()));
@@ -452,7 +518,7 @@ fn the_guide_prints_the_code_that_runs_here() {
         include_str!("../../examples/kraft_server/host.rs"),
         include_str!("../../examples/kraft_server/server.rs"),
     ));
-    let blocks = include_str!("../../docs/modules/kraft.md").split("```rust\n").skip(1);
+    let blocks = include_str!("../../docs/modules/kraft-host.md").split("```rust\n").skip(1);
     let blocks: Vec<_> = blocks.map(|rest| rest.split_once("```").unwrap().0).collect();
     assert!(!blocks.is_empty());
     for block in blocks {

@@ -18,7 +18,7 @@ use alloc::collections::BTreeSet;
 /// changes).
 ///
 /// The example does not compare the log with its synced end offset, as step 2 of
-/// `docs/modules/kraft.md` does. Without that, a node with a damaged log can lose committed records.
+/// `docs/modules/kraft-host.md` does. Without that, a node with a damaged log can lose committed records.
 ///
 /// ```
 /// use kafka_coordination::kraft::log::{OffsetAndEpoch, decode_log_batches, encode_data_batch};

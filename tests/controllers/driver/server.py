@@ -35,7 +35,7 @@ MAX_CONNECTIONS, MAX_SPARE_CONNECTIONS = 500, 100
 CLIENTS = 250
 # The default of a shell on macOS.
 FEW_FILES = 256
-# The frames of `client.rs`.
+# The frames of `docs/modules/kraft-formats.md`.
 COMMAND, CREATED, REJECTED, UNKNOWN_OUTCOME = b"\xff\xff", b"\0created", b"\1", b"\2"
 
 
@@ -270,23 +270,29 @@ def kill_leader_of_many_clients(report: Report, servers: Servers) -> None:
 
 
 def lose_majority(report: Report, servers: Servers) -> None:
-    """One follower is killed, and the leader's disk hangs: a write to a named pipe waits for a reader."""
+    """One follower is killed, and the leader's disk hangs: its next snapshot goes to a named pipe without a reader."""
     leader, _ = servers.describe()
     killed, last = {1, 2, 3} - {leader}
-    file, saved, pipe = (servers.data(leader) / name for name in ("synced-end-offset", "saved", "pipe"))
+    pipe = servers.data(leader) / "temporary"
     is_stuck, is_alone = servers.logs_anew(leader, "this node is stuck"), servers.logs_anew(last, "knows no leader")
     servers.processes[killed].kill()
-    saved.hardlink_to(file)
-    os.mkfifo(pipe)
-    pipe.rename(file)
+
+    def make_pipe() -> bool:
+        with suppress(FileExistsError):
+            os.mkfifo(pipe)
+            return True
+        return False
+
+    wait("the leader writes no file", make_pipe)
     with connections(servers.nodes[leader].port) as connect, suppress(TimeoutError):
         connection = connect()
-        connection.settimeout(1)
-        exchange(connection, COMMAND + b"list")
+        connection.settimeout(3)
+        while exchange(connection, COMMAND + b"list").startswith(b"\0"):
+            pass
     wait("the node whose disk hangs warns", is_stuck)
     wait("the follower that has lost the majority warns", is_alone)
     servers.processes[leader].kill()
-    saved.rename(file)
+    pipe.unlink()
 
     servers.start(killed, *WITH_FULL_LOG)
     servers.check_topics(report, "with a majority that needs a node whose log cannot be written")
@@ -294,7 +300,7 @@ def lose_majority(report: Report, servers: Servers) -> None:
 
 
 def crowd_nodes_with_few_files(report: Report, servers: Servers) -> None:
-    """Each node gets as many connections as it may have open files. A write and an election each open a file."""
+    """Each node gets as many connections as it may have open files. A snapshot and an election each open a file."""
     ids = (1, 2, 3)
     for id in ids:
         servers.processes[id].kill()

@@ -3,14 +3,14 @@
 use super::bind::bind_each;
 use super::example::simulation::disk::MemoryDisk;
 use super::host::format;
-use super::server::{Event, accept};
+use super::listen::accept;
+use super::server::Event;
 use crate::events::warnings;
 use kafka_coordination::SeededRandom;
 use std::cell::Cell;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc;
-use std::thread;
 use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(60);
@@ -97,7 +97,7 @@ fn the_limit_counts_the_connections_of_both_ip_versions() -> io::Result<()> {
     let (addresses, listeners): (Vec<_>, Vec<_>) = bound.into_iter().unzip();
     assert_eq!(addresses, found.map(|it| SocketAddr::new(it.ip(), addresses[0].port())));
     let (events, inbox) = mpsc::sync_channel(1);
-    thread::spawn(move || accept(&listeners, (2, 0), events));
+    let _listeners = accept(listeners, (2, 0), events)?;
 
     let mut served = Vec::new();
     for address in &addresses {

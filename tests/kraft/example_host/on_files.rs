@@ -2,6 +2,7 @@
 
 use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
+use super::example::state_machine::StateMachine;
 use super::files::FileDisk;
 use super::host::{Disk, Host, Result, Settings, bootstrap, format, voter_node};
 use crate::choices::Choices;
@@ -47,8 +48,8 @@ impl Directory {
     fn run(&self, names: impl IntoIterator<Item = usize>) -> Result<usize> {
         let (disk, mut clock) = (FileDisk::open(&self.0)?, ManualClock::new(NOW));
         let settings = Settings { records_per_snapshot: 5, ..SETTINGS };
-        let mut host =
-            Host::start(settings, &["a:1".parse()?], disk, SeededRandom::new(0), &clock)?;
+        let (state, random) = (StateMachine::default(), SeededRandom::new(0));
+        let mut host = Host::start(settings, &["a:1".parse()?], state, disk, random, &clock)?;
         for name in names {
             host.submit(RequestId(0), format!("create {name}").into(), clock.monotonic());
             clock.advance(100);

@@ -1,5 +1,6 @@
 //! The example's connections, with peers that are silent, slow or wrong.
 
+use super::client::decode_leader;
 use super::connection::Connection;
 use super::route::routes;
 use std::io::{self, Read, Write};
@@ -46,4 +47,20 @@ fn a_response_that_is_too_large_or_for_another_request_is_refused() {
     assert_eq!(error.to_string(), "a frame of 4294967295 bytes is larger than 16777216");
     let error = failure(timeout, |mut socket| socket.write_all(&[0, 0, 0, 4, 0, 0, 0, 7]).unwrap());
     assert_eq!(error.to_string(), "the response to request 7, not to 0");
+}
+
+#[test]
+fn a_description_of_a_cluster_that_is_cut_short_or_has_a_false_count_names_no_leader() {
+    let response = |count: &[u8], leader_id: u8| {
+        let cluster = [&[0; 12][..], &[2, 0x81, 1], &[b'c'; 128], &[0, 0, 0, leader_id]].concat();
+        [&cluster, count, &[0, 0, 0, 7, 2, b'h', 0, 0, 0, 9, 0, 0]].concat()
+    };
+    let valid = response(&[2], 7);
+    let leader = decode_leader(valid.clone().into()).unwrap();
+    assert_eq!(leader, ("c".repeat(128), "h:9".parse().unwrap()));
+    let cut = (0..valid.len()).map(|length| valid[..length].to_vec());
+    let counts: [&[u8]; 3] = [&[2], &[0xff, 0xff, 0x7f], &[0xff, 0xff, 0xff, 0xff, 0x0f]];
+    for invalid in cut.chain(counts.map(|count| response(count, 8))) {
+        assert!(decode_leader(invalid.clone().into()).is_err(), "{invalid:?}");
+    }
 }

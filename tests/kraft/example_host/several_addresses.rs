@@ -8,10 +8,13 @@ mod silent;
 
 use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
+use super::example::state_machine::StateMachine;
 use super::host::{self, Disk, Host, Result, bootstrap, format, voter_node};
+use super::listen::accept;
 use super::lookup::Resolver;
-use super::server::{Server, accept};
-use super::{connection, route};
+use super::server::Server;
+use super::{connection, error, route};
+use client::Client;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::voters::VoterSet;
 use kafka_coordination::{Clock, SeededRandom, SystemClock};
@@ -66,11 +69,12 @@ impl Node {
             if id == LEADER_ID {
                 bootstrap(&mut disk, VoterSet::new([voter_node(&node)]), clock.timestamp())?;
             }
-            let host = Host::start(SETTINGS, &[name], disk.clone(), random, &clock)?;
+            let state = StateMachine::default();
+            let host = Host::start(SETTINGS, &[name], state, disk.clone(), random, &clock)?;
             let (events, inbox) = mpsc::sync_channel(1);
             let resolver = Resolver::new(Box::new(lookup::look_up));
             let mut server = Server::new(host, clock, events.clone(), resolver);
-            thread::spawn(move || accept(&[listener], (100, 0), events));
+            let _listeners = accept(vec![listener], (100, 0), events)?;
             loop {
                 server.turn(&inbox)?;
                 sender.send(disk.synced_end_offset()?)?;
@@ -95,7 +99,7 @@ fn a_node_and_a_client_pass_a_silent_address_and_one_that_never_responds() -> Re
         lookup::supply(name, &[silent.local_addr()?, hung.local_addr()?, leader.address]);
     }
     let node = Node::start(2, "silent.test")?;
-    let voters = client::describe(&["silent-for-client.test:1".parse()?]);
+    let voters = Client::new(&["silent-for-client.test:1".parse()?]).describe();
     assert!(node.joins());
     assert!(voters?.starts_with(b"leader 1\n"));
     Ok(())
@@ -108,7 +112,25 @@ fn a_node_leaves_its_own_address_and_a_client_passes_it() -> Result<()> {
         lookup::supply(name, &[node.address, leader.address]);
     }
     assert!(node.joins());
-    assert_eq!(client::send(&["all-for-client.test:1".parse()?], b"create a")?, "created");
+    assert_eq!(Client::new(&["all-for-client.test:1".parse()?]).send(b"create a")?, "created");
+    Ok(())
+}
+
+#[test]
+fn a_client_follows_a_node_to_a_leader_that_it_does_not_know() -> Result<()> {
+    let (leader, node) = (Node::start(LEADER_ID, "hint.test")?, Node::start(2, "hint.test")?);
+    lookup::supply("hint.test", &[leader.address]);
+    lookup::supply("hint-for-client.test", &[node.address]);
+    assert!(node.joins());
+    let nodes = ["hint-for-client.test:1".parse()?];
+    assert_eq!(Client::new(&nodes).send(b"create a")?, "created");
+
+    // The frame of a command would not show that it is meant for another cluster.
+    let only_once = |_: &str| false;
+    let nodes = ["hint.test:1".parse()?];
+    let refusal = Client::of_cluster(&nodes, "other", only_once).send(b"create b").unwrap_err();
+    assert!(refusal.to_string().contains("another cluster"), "{refusal}");
+    assert_eq!(Client::new(&nodes).send(b"list")?, "a");
     Ok(())
 }
 

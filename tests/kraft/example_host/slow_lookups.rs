@@ -1,11 +1,13 @@
 //! The example's lookups of names, when they are slow, hang or fail.
 
-use super::client::send;
+use super::client::Client;
 use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
+use super::example::state_machine::StateMachine;
 use super::host::{Host, Result, bootstrap, format, voter_node};
+use super::listen::accept;
 use super::lookup::Resolver;
-use super::server::{Server, accept};
+use super::server::Server;
 use crate::events::events;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::voters::VoterSet;
@@ -36,14 +38,15 @@ fn run_voter(
     }
     let (mut disk, clock) = (disks.swap_remove(index), SystemClock::new());
     bootstrap(&mut disk, VoterSet::new(voters), clock.timestamp())?;
-    let host = Host::start(SETTINGS, names, disk, SeededRandom::new(index as u64), &clock)?;
+    let (state, random) = (StateMachine::default(), SeededRandom::new(index as u64));
+    let host = Host::start(SETTINGS, names, state, disk, random, &clock)?;
     let resolver = Resolver::new(Box::new(|to| {
         thread::sleep(Duration::from_secs(5));
         Ok(local(to.port))
     }));
     let (events, inbox) = mpsc::sync_channel(1);
     let mut server = Server::new(host, clock, events.clone(), resolver);
-    thread::spawn(move || accept(&[listener], (100, 0), events));
+    let _listeners = accept(vec![listener], (100, 0), events)?;
     while !is_done.load(Ordering::Relaxed) {
         server.turn(&inbox)?;
     }
@@ -63,7 +66,7 @@ fn a_quorum_commits_with_lookups_of_five_seconds() -> Result<()> {
             threads.spawn(move || run_voter(index, names, listener, is_done).unwrap());
         }
         // A read goes through the log too, and can be repeated after an unknown outcome.
-        let read = || send(&addresses, b"list");
+        let read = || Client::new(&addresses).send(b"list");
         let response = read().or_else(|_| read()).or_else(|_| read());
         is_done.store(true, Ordering::Relaxed);
         response

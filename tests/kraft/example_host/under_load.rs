@@ -4,9 +4,11 @@ use super::client::{COMMAND_PREFIX, encode_outcome};
 use super::connection::MAX_REQUEST_BYTES;
 use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
+use super::example::state_machine::StateMachine;
 use super::host::{Disk, Host, Outcome, Result, Settings, bootstrap, format, voter_node};
+use super::listen::accept;
 use super::lookup::{Resolver, look_up};
-use super::server::{Event, Server, accept};
+use super::server::{Event, Server};
 use crate::events::without_host_mistakes;
 use bytes::Bytes;
 use kafka_coordination::kraft::log::{decode_log_batches, encode_data_batch};
@@ -27,11 +29,15 @@ fn only_voters_disk(address: &str) -> Result<MemoryDisk> {
 }
 
 /// The node makes no snapshot, so its log keeps all batches.
-fn start(disk: &MemoryDisk, voter: &str, events: SyncSender<Event>) -> Result<Server<MemoryDisk>> {
+fn start(
+    disk: &MemoryDisk,
+    voter: &str,
+    events: SyncSender<Event>,
+) -> Result<Server<MemoryDisk, StateMachine>> {
     let clock = SystemClock::new();
     let settings = Settings { append_linger_ms: 0, records_per_snapshot: u32::MAX, ..SETTINGS };
-    let host =
-        Host::start(settings, &[voter.parse()?], disk.clone(), SeededRandom::new(0), &clock)?;
+    let (state, random) = (StateMachine::default(), SeededRandom::new(0));
+    let host = Host::start(settings, &[voter.parse()?], state, disk.clone(), random, &clock)?;
     Ok(Server::new(host, clock, events, Resolver::new(Box::new(look_up))))
 }
 
@@ -113,7 +119,7 @@ fn a_log_with_a_batch_of_8_mib_replicates() -> Result<()> {
     disk.sync_log()?;
     disk.store_synced_end_offset(batch.last_offset + 1)?;
     let mut leader = start(&disk, &address, events.clone())?;
-    thread::spawn(move || accept(&[listener], (100, 0), events));
+    let _listeners = accept(vec![listener], (100, 0), events)?;
 
     let follower = thread::spawn(move || -> Result<()> {
         let mut disk = MemoryDisk::new(0);

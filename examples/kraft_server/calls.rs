@@ -1,0 +1,216 @@
+//! What the handles of a node share with its threads: the open calls, and what the node has reported.
+//!
+//! The thread of the host can hang in the disk or in the state machine. So it never holds this lock
+//! while it calls them, and another thread keeps the time limits.
+
+use super::error::{Error, ErrorKind};
+use super::pending::{Pending, Promise, lock};
+use super::proposals::{Key, Proposals};
+use kafka_coordination::kraft::voters::VoterSet;
+use std::collections::BTreeMap;
+use std::mem::take;
+use std::sync::{Condvar, Mutex, PoisonError};
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+/// A warning is repeated at this interval while its cause lasts.
+pub(crate) const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// No time limit is longer, so that each deadline is an `Instant`.
+const MAX_TIMEOUT: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
+
+pub(crate) struct Shared {
+    calls: Mutex<Calls>,
+    /// Wakes the thread of the time limits.
+    timer: Condvar,
+}
+
+pub(crate) struct Calls {
+    pub(crate) proposals: Proposals,
+    pub(crate) progress: Progress,
+    /// During a shutdown, when the node stops even if it knows no other leader.
+    pub(crate) stop_at: Option<Instant>,
+    /// How the node has ended.
+    pub(crate) end: Option<Result<(), Error>>,
+    waits: BTreeMap<Key, Wait>,
+    next_number: u64,
+    /// When to warn, unless the node has reported by then.
+    stuck_at: Instant,
+    /// When the thread of the time limits wakes by itself.
+    timer_at: Instant,
+}
+
+/// What the node reports after each turn.
+pub(crate) struct Progress {
+    pub(crate) leader_id: Option<i32>,
+    pub(crate) voters: VoterSet,
+    pub(crate) end_offset: i64,
+    pub(crate) is_caught_up: bool,
+}
+
+/// What a call other than a proposal waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Goal {
+    CaughtUp,
+    VoterChange,
+    Stopped,
+}
+
+struct Wait {
+    goal: Goal,
+    /// The text of its error after a timeout.
+    obstacle: String,
+    promise: Promise<Result<(), Error>>,
+}
+
+impl Shared {
+    pub(crate) fn new(progress: Progress) -> Self {
+        let now = Instant::now();
+        let calls = Calls {
+            proposals: Proposals::new(),
+            progress,
+            stop_at: None,
+            end: None,
+            waits: BTreeMap::new(),
+            next_number: 0,
+            stuck_at: now + WARNING_INTERVAL,
+            timer_at: now,
+        };
+        Self { calls: Mutex::new(calls), timer: Condvar::new() }
+    }
+
+    /// Runs `access`, and then wakes the callers whose results follow from it.
+    pub(crate) fn with<T>(&self, access: impl FnOnce(&mut Calls) -> T) -> T {
+        let mut calls = lock(&self.calls);
+        let result = access(&mut calls);
+        let end_offset = calls.progress.end_offset;
+        calls.proposals.respond_below(end_offset);
+        if let Some(refusal) = calls.refusal() {
+            calls.proposals.fail_queued(&refusal);
+        }
+        if calls.next_deadline() < calls.timer_at || calls.end.is_some() {
+            self.timer.notify_one();
+        }
+        let wakers = take(&mut calls.proposals.wakers);
+        drop(calls);
+        wakers.into_iter().for_each(Waker::wake);
+        result
+    }
+
+    /// Fails each call at its deadline, and warns while the node is stuck. Returns once it has ended.
+    pub(crate) fn keep_time_limits(&self) {
+        loop {
+            if self.with(|calls| calls.expire(Instant::now())) {
+                warn_of_stuck_node();
+            }
+            let mut calls = lock(&self.calls);
+            if calls.end.is_some() {
+                return;
+            }
+            calls.timer_at = calls.next_deadline();
+            let timeout = calls.timer_at.saturating_duration_since(Instant::now());
+            drop(self.timer.wait_timeout(calls, timeout).unwrap_or_else(PoisonError::into_inner));
+        }
+    }
+}
+
+pub(crate) fn warn_of_stuck_node() {
+    tracing::warn!("this node is stuck: its disk or its state machine does not return");
+}
+
+impl Calls {
+    pub(crate) fn new_key(&mut self, timeout: Duration) -> Key {
+        self.next_number += 1;
+        (Instant::now() + timeout.min(MAX_TIMEOUT), self.next_number)
+    }
+
+    /// Why the node takes no more work.
+    pub(crate) fn refusal(&self) -> Option<Error> {
+        let message = match &self.end {
+            Some(Err(error)) => format!("the node has stopped: {error}"),
+            Some(Ok(())) => "the node has shut down".into(),
+            None => self.stop_at.map(|_| "the node is shutting down".into())?,
+        };
+        Some(Error::new(ErrorKind::Stopped, message))
+    }
+
+    pub(crate) fn wait_for(
+        &mut self,
+        goal: Goal,
+        key: Key,
+        obstacle: &str,
+    ) -> Pending<Result<(), Error>> {
+        let result = match goal {
+            Goal::Stopped => self.end.clone(),
+            Goal::CaughtUp | Goal::VoterChange => self.refusal().map(Err),
+        };
+        let is_reached = goal == Goal::CaughtUp && self.progress.is_caught_up;
+        if let Some(result) = result.or_else(|| is_reached.then_some(Ok(()))) {
+            return Pending::ready(result);
+        }
+        // A loop around `select!` drops a call each time. A change of the voters goes on anyway.
+        if self.waits.len().is_power_of_two() {
+            self.waits.retain(|_, it| it.goal == Goal::VoterChange || !it.promise.is_abandoned());
+        }
+        let (promise, pending) = Pending::new();
+        self.waits.insert(key, Wait { goal, obstacle: obstacle.into(), promise });
+        pending
+    }
+
+    /// Replaces the text for the timeout of a call. Returns whether that call is still open.
+    pub(crate) fn explain(&mut self, key: Key, obstacle: String) -> bool {
+        self.waits.get_mut(&key).map(|wait| wait.obstacle = obstacle).is_some()
+    }
+
+    pub(crate) fn finish(&mut self, key: Key, result: Result<(), Error>) {
+        if let Some(wait) = self.waits.remove(&key) {
+            self.proposals.wakers.extend(wait.promise.keep(result));
+        }
+    }
+
+    pub(crate) fn report(&mut self, progress: Progress) {
+        if progress.is_caught_up && !self.progress.is_caught_up {
+            self.finish_all(Goal::CaughtUp, &Ok(()));
+        }
+        self.progress = progress;
+        self.stuck_at = Instant::now() + WARNING_INTERVAL;
+    }
+
+    /// Call it once the node has freed all that it had.
+    pub(crate) fn report_end(&mut self, result: Result<(), Error>) {
+        self.finish_all(Goal::Stopped, &result);
+        self.end = Some(result);
+        self.progress.leader_id = None;
+        if let Some(refusal) = self.refusal() {
+            self.proposals.fail_all(&refusal);
+            self.finish_all(Goal::CaughtUp, &Err(refusal.clone()));
+            self.finish_all(Goal::VoterChange, &Err(refusal));
+        }
+    }
+
+    fn finish_all(&mut self, goal: Goal, result: &Result<(), Error>) {
+        let keys = self.waits.iter().filter(|(_, wait)| wait.goal == goal).map(|(&key, _)| key);
+        for key in keys.collect::<Vec<_>>() {
+            self.finish(key, result.clone());
+        }
+    }
+
+    fn next_deadline(&self) -> Instant {
+        let deadlines = [self.proposals.next_deadline(), self.waits.keys().next().map(|key| key.0)];
+        deadlines.into_iter().flatten().fold(self.stuck_at, Instant::min)
+    }
+
+    /// Returns whether to warn that the node is stuck.
+    fn expire(&mut self, now: Instant) -> bool {
+        self.proposals.expire(now);
+        while let Some((&key, wait)) = self.waits.first_key_value()
+            && key.0 <= now
+        {
+            self.finish(key, Err(Error::new(ErrorKind::TimedOut, &wait.obstacle)));
+        }
+        let is_stuck = self.stuck_at <= now;
+        if is_stuck {
+            self.stuck_at = now + WARNING_INTERVAL;
+        }
+        is_stuck
+    }
+}

@@ -1,0 +1,311 @@
+//! The handle of a running node, and the start and the end of its threads.
+
+use super::bind::bind_each;
+use super::calls::{Goal, Shared, WARNING_INTERVAL, warn_of_stuck_node};
+use super::client::{Change, Client};
+use super::error::{Error, ErrorKind, ProposeError};
+use super::files::FileDisk;
+use super::host::{Host, Identity, Result, dynamic_voter, identity};
+use super::listen::{Listeners, accept};
+use super::lookup::{Resolver, look_up};
+use super::machine::{StateMachine, catch_panic};
+use super::pending::Pending;
+use super::proposals::MAX_COMMAND_BYTES;
+use super::server::{Event, MAX_EVENTS, NO_LEADER, Server};
+use super::setup::{Config, new_random, open};
+use kafka_coordination::SystemClock;
+use kafka_coordination::kraft::format::{Address, DynamicVoter};
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
+use std::time::{Duration, Instant};
+use std::{fmt, thread};
+
+/// The longest time that a node which shuts down waits for its commands and for the next leader.
+const MAX_HANDOVER: Duration = Duration::from_secs(5);
+/// That of a main thread, on which a state machine may have been tested.
+const STACK_BYTES: usize = 8 << 20;
+
+/// The handle of a node, which runs on threads of its own. Its clones are the same node.
+///
+/// No call blocks, apart from [`start`](Self::start). Each begins at once, and returns a [`Pending`].
+///
+/// Dropping the last clone begins a shutdown, and does not wait for it. So call
+/// [`shut_down`](Self::shut_down) before you exit, or use the directory again.
+#[derive(Clone)]
+pub struct Node(Arc<Handle>);
+
+struct Handle {
+    shared: Arc<Shared>,
+    events: SyncSender<Event>,
+    identity: Identity,
+    nodes: Vec<Address>,
+    max_open_proposals: usize,
+}
+
+/// What a node knows at one moment.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Status {
+    /// This node, as [`format()`](super::setup::format) has returned it.
+    pub local: DynamicVoter,
+    /// The node id of the leader, if this node leads or follows one. **It is no lock**: a leader
+    /// that is cut off names itself for some seconds after the others have elected the next one.
+    pub leader_id: Option<i32>,
+    /// The latest voters in this node's log, committed or not. They can lag behind the leader's.
+    pub voters: Vec<DynamicVoter>,
+    /// The state machine has all commands below this offset.
+    pub end_offset: i64,
+    /// Whether the node has [caught up](Node::caught_up) since its start.
+    pub is_caught_up: bool,
+    /// Whether the node has stopped. [`Node::stopped`] says why.
+    pub is_stopped: bool,
+}
+
+impl Node {
+    /// Starts the node of a formatted directory. It blocks while it reads the directory and restores
+    /// `state`, but does not wait for other nodes. The state is old until the node has
+    /// [caught up](Self::caught_up).
+    ///
+    /// # Errors
+    /// If the config is invalid, the directory is not formatted, damaged or in use, the port is in
+    /// use, or the state machine fails. `state` is dropped then.
+    pub fn start(config: Config, state: impl StateMachine + Send + 'static) -> Result<Self, Error> {
+        Self::start_with(config, || state)
+    }
+
+    /// The node's thread makes the state, which therefore need not be `Send`.
+    pub(crate) fn start_with<S: StateMachine>(
+        config: Config,
+        new_state: impl FnOnce() -> S + Send + 'static,
+    ) -> Result<Self, Error> {
+        let (report, started) = mpsc::channel();
+        let thread = thread::Builder::new().name("quorum".into()).stack_size(STACK_BYTES);
+        thread
+            .spawn(move || run(&config, new_state, &report))
+            .map_err(|error| Error::from_boxed(error.into()))?;
+        loop {
+            match started.recv_timeout(WARNING_INTERVAL) {
+                Ok(result) => return result,
+                Err(RecvTimeoutError::Timeout) => warn_of_stuck_node(),
+                Err(error) => return Err(Error::from_boxed(error.into())),
+            }
+        }
+    }
+
+    /// Has the quorum commit a command of at most 1 MiB, and returns the response of the state
+    /// machine once the state of **this** node has the command. It works on any node.
+    ///
+    /// While no leader takes the command, the node tries again until `timeout`. It never repeats a
+    /// command that a leader may have taken. Proposals that are open at the same time can be
+    /// applied in any order.
+    pub fn propose(
+        &self,
+        command: impl Into<Vec<u8>>,
+        timeout: Duration,
+    ) -> Pending<Result<Vec<u8>, ProposeError>> {
+        let command = command.into();
+        let (promise, pending) = Pending::new();
+        let limit = self.0.max_open_proposals;
+        let queued = self.0.shared.with(|calls| {
+            if command.len() > MAX_COMMAND_BYTES {
+                let message = format!("it has {} bytes, which is more than 1 MiB", command.len());
+                return Err(Error::new(ErrorKind::InvalidInput, message));
+            } else if let Some(refusal) = calls.refusal() {
+                return Err(refusal);
+            } else if calls.proposals.open_count() >= limit {
+                let message = format!("`max_open_proposals` is {limit}, and so many are open");
+                return Err(Error::new(ErrorKind::Busy, message));
+            }
+            let is_first = !calls.proposals.has_queued();
+            let key = calls.new_key(timeout);
+            calls.proposals.add(key, command.into(), promise);
+            Ok(is_first)
+        });
+        match queued {
+            Ok(true) => self.0.wake(),
+            Ok(false) => {}
+            Err(error) => return Pending::ready(Err(ProposeError::NotApplied(error))),
+        }
+        pending
+    }
+
+    /// Waits until the state machine has all commands that were committed when this node first
+    /// reached a leader after its start. That needs a quorum, and then stays true.
+    ///
+    /// It promises no current read, since the state lags behind the leader's again. For a read that
+    /// sees each acknowledged command, [`propose`](Self::propose) a command that changes nothing.
+    pub fn caught_up(&self, timeout: Duration) -> Pending<Result<(), Error>> {
+        let obstacle = format!("the node has not caught up in time. It is slow, or {NO_LEADER}");
+        self.0.shared.with(|calls| {
+            let key = calls.new_key(timeout);
+            calls.wait_for(Goal::CaughtUp, key, &obstacle)
+        })
+    }
+
+    /// What the node knows now. It does not wait, even if the node hangs.
+    pub fn status(&self) -> Status {
+        self.0.shared.with(|calls| Status {
+            local: self.0.identity.node.clone(),
+            leader_id: calls.progress.leader_id,
+            // Only a node of Kafka's can lack the address or the directory id.
+            voters: calls.progress.voters.iter().flat_map(dynamic_voter).collect(),
+            end_offset: calls.progress.end_offset,
+            is_caught_up: calls.progress.is_caught_up,
+            is_stopped: calls.end.is_some(),
+        })
+    }
+
+    /// Makes a running node a voter, once it has caught up. It works on any node, and succeeds also
+    /// if `voter` is a voter already.
+    ///
+    /// It fails with [`ErrorKind::Rejected`] while a voter with another directory has that node id.
+    /// After any other error, the change may still take effect, and you can repeat the call.
+    pub fn add_voter(&self, voter: &DynamicVoter, timeout: Duration) -> Pending<Result<(), Error>> {
+        self.change_voters(Change::Add(voter.clone()), timeout)
+    }
+
+    /// Removes a voter, which may be the leader. Keep it running until then, if it still can. The
+    /// call works on any node, and succeeds also if no voter has that node id.
+    ///
+    /// It fails with [`ErrorKind::Rejected`] for the only voter, and if the voter with that node id
+    /// has another directory. After any other error, the change may still take effect, and you can
+    /// repeat the call.
+    pub fn remove_voter(
+        &self,
+        voter: &DynamicVoter,
+        timeout: Duration,
+    ) -> Pending<Result<(), Error>> {
+        self.change_voters(Change::Remove(voter.clone()), timeout)
+    }
+
+    fn change_voters(&self, change: Change, timeout: Duration) -> Pending<Result<(), Error>> {
+        let Handle { shared, identity: Identity { cluster_id, node }, nodes, .. } = &*self.0;
+        let obstacle = "the change has timed out, and may still take effect";
+        let (key, pending) = shared.with(|calls| {
+            let key = calls.new_key(timeout);
+            (key, calls.wait_for(Goal::VoterChange, key, obstacle))
+        });
+        // This node can name a leader that is not among the nodes of its config.
+        let local = Address { host: node.host().into(), port: node.port() };
+        let nodes = [&[local], &nodes[..]].concat();
+        let (cluster_id, threads) = (cluster_id.clone(), Arc::clone(shared));
+        let spawned = thread::Builder::new().name("quorum-voters".into()).spawn(move || {
+            let goes_on = |reasons: &str| {
+                let text = format!("{obstacle}\n{reasons}");
+                threads.with(|calls| calls.explain(key, text.trim_end().into()))
+            };
+            if goes_on("") {
+                let result = Client::of_cluster(&nodes, &cluster_id, goes_on).ensure(&change);
+                threads.with(|calls| calls.finish(key, result.map_err(Error::from_boxed)));
+            }
+        });
+        if let Err(error) = spawned {
+            shared.with(|calls| calls.finish(key, Err(Error::from_boxed(error.into()))));
+        }
+        pending
+    }
+
+    /// Stops the node. New proposals fail at once, and those that a leader has get a moment to
+    /// finish. A leader then resigns, and waits for its successor. All that takes at most half of
+    /// `timeout`, and at most five seconds.
+    ///
+    /// After `Ok`, the port and the directory are free and the state machine is dropped, also
+    /// without a quorum. Threads that still wait for a peer or a name server end later by themselves.
+    ///
+    /// After [`ErrorKind::TimedOut`], the node still has its directory. Its disk or its state machine
+    /// hangs, or it cannot store the file `diverged`. Any other error is that of
+    /// [`stopped`](Self::stopped).
+    pub fn shut_down(&self, timeout: Duration) -> Pending<Result<(), Error>> {
+        let obstacle = "the node has not stopped in time, and keeps its directory locked. Its disk \
+            or its state machine hangs, or it cannot store the file `diverged`: read its log before \
+            you restart it";
+        self.0.begin_shutdown(timeout);
+        self.wait_for_end(timeout, obstacle)
+    }
+
+    /// Waits until the node has stopped, and has freed its port, its directory and its state machine.
+    /// The result is `Ok` after a shutdown, and otherwise the reason. A node never restarts itself.
+    pub fn stopped(&self) -> Pending<Result<(), Error>> {
+        self.wait_for_end(Duration::MAX, "the node still runs")
+    }
+
+    fn wait_for_end(&self, timeout: Duration, obstacle: &str) -> Pending<Result<(), Error>> {
+        self.0.shared.with(|calls| {
+            let key = calls.new_key(timeout);
+            calls.wait_for(Goal::Stopped, key, obstacle)
+        })
+    }
+}
+
+impl fmt::Debug for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Node").field(&self.status()).finish()
+    }
+}
+
+impl Handle {
+    fn wake(&self) {
+        // A node whose inbox is full takes another turn anyway.
+        let _is_awake = self.events.try_send(Event::Wake);
+    }
+
+    fn begin_shutdown(&self, timeout: Duration) {
+        let at = Instant::now() + MAX_HANDOVER.min(timeout / 2);
+        self.shared.with(|calls| calls.stop_at = Some(calls.stop_at.map_or(at, |it| it.min(at))));
+        self.wake();
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.begin_shutdown(Duration::MAX);
+    }
+}
+
+/// All that a node has. The fields are dropped in this order, so the directory is free last.
+struct Running<S> {
+    _listeners: Listeners,
+    inbox: Receiver<Event>,
+    server: Server<FileDisk, S>,
+}
+
+/// The thread of the host.
+fn run<S: StateMachine>(
+    config: &Config,
+    new_state: impl FnOnce() -> S,
+    report: &Sender<Result<Node, Error>>,
+) {
+    let (running, handle) = match catch_panic(|| start(config, new_state())) {
+        Ok(started) => started,
+        Err(error) => return drop(report.send(Err(Error::from_boxed(error)))),
+    };
+    let shared = Arc::clone(&handle.shared);
+    drop(report.send(Ok(Node(Arc::new(handle)))));
+    let result = catch_panic(|| {
+        let mut running = running;
+        running.server.run(&running.inbox)
+    });
+    shared.with(|calls| calls.report_end(result.map_err(Error::from_boxed)));
+}
+
+fn start<S: StateMachine>(config: &Config, state: S) -> Result<(Running<S>, Handle)> {
+    let (settings, nodes) = config.validate()?;
+    let (disk, clock) = (open(&config.directory)?, SystemClock::new());
+    let host = Host::start(settings, &nodes, state, disk, new_random(), &clock)?;
+    let identity = identity(&host.disk)?;
+    let node = &identity.node;
+    let bound = bind_each((node.host(), node.port()), TcpListener::bind, TcpListener::local_addr);
+    let bound = bound.map_err(|error| format!("{node} cannot listen: {error}"))?;
+    let listeners = bound.into_iter().map(|(_, listener)| listener).collect();
+
+    let (events, inbox) = mpsc::sync_channel(MAX_EVENTS);
+    let server = Server::new(host, clock, events.clone(), Resolver::new(Box::new(look_up)));
+    let listeners = accept(listeners, config.connection_limits(), events.clone())?;
+    let (shared, timer) = (Arc::clone(&server.shared), Arc::clone(&server.shared));
+    // This comes last, since only the end of a node that has started ends that thread.
+    thread::Builder::new().name("quorum-timer".into()).spawn(move || timer.keep_time_limits())?;
+    let max_open_proposals = config.max_open_proposals;
+    let handle = Handle { shared, events, identity, nodes, max_open_proposals };
+    Ok((Running { _listeners: listeners, inbox, server }, handle))
+}

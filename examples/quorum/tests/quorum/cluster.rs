@@ -1,0 +1,213 @@
+//! Directories, ports and a state machine for the tests.
+
+use kafka_coordination_quorum::{
+    BoxError, Config, DynamicVoter, ErrorKind, Node, ProposeError, SnapshotReader, SnapshotWriter,
+    StateMachine, bootstrap, format,
+};
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use std::{fs, process, thread};
+
+pub(crate) type Result<T = (), E = BoxError> = std::result::Result<T, E>;
+
+/// The time limit of all that is expected to succeed.
+pub(crate) const WAIT: Duration = Duration::from_secs(90);
+/// The time limit of all that is expected to time out.
+pub(crate) const SHORT: Duration = Duration::from_millis(300);
+
+static NEXT_NUMBER: AtomicU32 = AtomicU32::new(0);
+
+/// Its port is below the ephemeral ones, so that a node can bind it again after a restart.
+pub(crate) fn free_address() -> String {
+    loop {
+        let number = process::id() % 100 * 100 + NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
+        let address = format!("127.0.0.1:{}", 10_000 + number % 10_000);
+        if TcpListener::bind(&address).is_ok() {
+            return address;
+        }
+    }
+}
+
+#[track_caller]
+pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + WAIT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "it is still not true that {what}");
+        thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// Formatted directories, in which node `n` has the index `n`.
+pub(crate) struct Cluster {
+    root: PathBuf,
+    pub(crate) addresses: Vec<String>,
+    pub(crate) nodes: Vec<DynamicVoter>,
+}
+
+impl Cluster {
+    /// The first `voter_count` nodes are the first voters.
+    pub(crate) fn new(count: usize, voter_count: usize) -> Result<Self> {
+        let addresses: Vec<_> = (0..count).map(|_| free_address()).collect();
+        let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
+        let name = format!("quorum-{}-{number}", process::id());
+        let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+        fs::create_dir_all(&root)?;
+        let mut cluster = Self { root, addresses, nodes: Vec::new() };
+        cluster.nodes = (0..count).map(|id| cluster.format(id)).collect::<Result<_>>()?;
+        for id in 0..voter_count {
+            bootstrap(cluster.directory(id), &cluster.nodes[..voter_count])?;
+        }
+        Ok(cluster)
+    }
+
+    fn format(&self, id: usize) -> Result<DynamicVoter> {
+        let cluster_id = self.root.file_name().unwrap().to_string_lossy();
+        Ok(format(self.directory(id), &cluster_id, id.try_into()?, &self.addresses[id])?)
+    }
+
+    /// Returns the voter that the node was.
+    pub(crate) fn replace_disk(&mut self, id: usize) -> Result<DynamicVoter> {
+        fs::remove_dir_all(self.directory(id))?;
+        let node = self.format(id)?;
+        Ok(std::mem::replace(&mut self.nodes[id], node))
+    }
+
+    /// Edits the address in the file `identity`, as the guide says.
+    pub(crate) fn edit_address(&self, id: usize, from: &str, to: &str) -> Result {
+        let path = self.directory(id).join("identity");
+        Ok(fs::write(&path, fs::read_to_string(&path)?.replacen(from, to, 1))?)
+    }
+
+    pub(crate) fn directory(&self, id: usize) -> PathBuf {
+        self.root.join(id.to_string())
+    }
+
+    pub(crate) fn config(&self, id: usize) -> Config {
+        Config::new(self.directory(id), &self.addresses)
+    }
+
+    pub(crate) fn start(&self, id: usize) -> Result<(Node, Log)> {
+        let log = Log::default();
+        Ok((Node::start(self.config(id), log.clone())?, log))
+    }
+
+    /// Starts all nodes, and waits until they have caught up.
+    pub(crate) fn start_all(&self) -> Result<(Vec<Node>, Vec<Log>)> {
+        let started = (0..self.nodes.len()).map(|id| self.start(id));
+        let (nodes, logs): (Vec<Node>, _) = started.collect::<Result<_>>()?;
+        nodes.iter().try_for_each(|node| node.caught_up(WAIT).wait())?;
+        Ok((nodes, logs))
+    }
+
+    pub(crate) fn has_snapshot(&self, id: usize) -> bool {
+        let mut names = fs::read_dir(self.directory(id)).unwrap().map(|it| it.unwrap().file_name());
+        names.any(|name| {
+            let name = name.to_string_lossy();
+            name.ends_with(".checkpoint") && !name.starts_with(&"0".repeat(20))
+        })
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        // After a failure, the files show what has happened.
+        if !thread::panicking() {
+            fs::remove_dir_all(&self.root).unwrap();
+        }
+    }
+}
+
+pub(crate) fn shut_down(nodes: &[Node]) -> Result {
+    // Together, none of them would find a successor.
+    let pending: Vec<_> = nodes.iter().map(|it| (it.shut_down(SHORT), it.stopped())).collect();
+    Ok(pending.into_iter().try_for_each(|(_, stopped)| stopped.wait())?)
+}
+
+pub(crate) fn leader(nodes: &[Node]) -> usize {
+    let leads = |node: &Node| node.status().leader_id == Some(node.status().local.node_id());
+    let mut found = None;
+    wait_until("a node leads", || {
+        found = nodes.iter().position(leads);
+        found.is_some()
+    });
+    found.unwrap()
+}
+
+/// Proposes a command that may be applied twice, as after an election on a slow machine.
+pub(crate) fn commit(node: &Node, command: &str) -> Result<Vec<u8>> {
+    let attempt = || node.propose(command, WAIT).wait();
+    Ok(attempt().or_else(|_| attempt()).or_else(|_| attempt())?)
+}
+
+#[track_caller]
+pub(crate) fn not_applied(result: Result<Vec<u8>, ProposeError>) -> ErrorKind {
+    match result {
+        Err(ProposeError::NotApplied(error)) => error.kind(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[track_caller]
+pub(crate) fn unknown(result: Result<Vec<u8>, ProposeError>) -> ErrorKind {
+    match result {
+        Err(ProposeError::Unknown(error)) => error.kind(),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// A state that is the list of its commands. It responds with the index of each.
+#[derive(Clone, Default)]
+pub(crate) struct Log(pub(crate) Arc<Mutex<Vec<String>>>);
+
+impl Log {
+    pub(crate) fn commands(&self) -> Vec<String> {
+        self.0.lock().unwrap().clone()
+    }
+
+    /// The command that has got this response.
+    pub(crate) fn command_of(&self, response: &[u8]) -> Option<String> {
+        let index: usize = str::from_utf8(response).unwrap().parse().unwrap();
+        self.0.lock().unwrap().get(index).cloned()
+    }
+}
+
+impl StateMachine for Log {
+    fn apply(&mut self, _: i64, command: &[u8]) -> Result<Vec<u8>> {
+        let mut commands = self.0.lock().unwrap();
+        commands.push(String::from_utf8_lossy(command).into());
+        Ok((commands.len() - 1).to_string().into())
+    }
+
+    fn snapshot(&mut self, _: i64, snapshot: &mut SnapshotWriter) -> Result {
+        Ok(self.0.lock().unwrap().iter().try_for_each(|command| snapshot.write(command))?)
+    }
+
+    fn restore(&mut self, _: i64, snapshot: &mut SnapshotReader) -> Result {
+        let commands = snapshot.map(|record| Ok(String::from_utf8(record?)?));
+        *self.0.lock().unwrap() = commands.collect::<Result<_>>()?;
+        Ok(())
+    }
+}
+
+/// A [`Log`] that first passes the name and the offset of each call to a hook.
+pub(crate) struct Hooked<F>(pub(crate) Log, pub(crate) F);
+
+impl<F: FnMut(&str, i64) -> Result> StateMachine for Hooked<F> {
+    fn apply(&mut self, offset: i64, command: &[u8]) -> Result<Vec<u8>> {
+        self.1("apply", offset)?;
+        self.0.apply(offset, command)
+    }
+
+    fn snapshot(&mut self, end_offset: i64, snapshot: &mut SnapshotWriter) -> Result {
+        self.1("snapshot", end_offset)?;
+        self.0.snapshot(end_offset, snapshot)
+    }
+
+    fn restore(&mut self, end_offset: i64, snapshot: &mut SnapshotReader) -> Result {
+        self.1("restore", end_offset)?;
+        self.0.restore(end_offset, snapshot)
+    }
+}

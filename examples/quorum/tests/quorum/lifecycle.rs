@@ -1,0 +1,213 @@
+//! The start and the end of a node, and what it leaves to its process.
+
+use crate::cluster::{
+    Cluster, Hooked, Log, Result, SHORT, WAIT, commit, leader, not_applied, shut_down, unknown,
+    wait_until,
+};
+use kafka_coordination_quorum::{
+    Config, Error, ErrorKind, Node, Pending, ProposeError, bootstrap, format,
+};
+use std::fs::{self, File};
+use std::io::Read;
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+use std::{env, iter, thread};
+
+fn start(config: Config) -> Result<Node, Error> {
+    Node::start(config, Log::default())
+}
+
+#[track_caller]
+fn assert_locked(cluster: &Cluster, id: usize) {
+    let error = start(cluster.config(id)).unwrap_err();
+    assert!(error.to_string().contains("another node"), "{error}");
+}
+
+#[test]
+fn mistakes_of_the_setup_fail_and_change_nothing() -> Result {
+    use ErrorKind::{AlreadyFormatted, InvalidInput, NotFormatted, Other};
+    let cluster = Cluster::new(2, 1)?;
+    let (missing, empty) = (cluster.directory(8), cluster.directory(9));
+    fs::create_dir(&empty)?;
+    let changed = |change: fn(&mut Config)| {
+        let mut config = cluster.config(0);
+        change(&mut config);
+        start(config).map(drop)
+    };
+    let (first, second) = (cluster.nodes[0].clone(), cluster.nodes[1].clone());
+    let _busy_port = TcpListener::bind(&cluster.addresses[1])?;
+    let results = [
+        (start(cluster.config(8)).map(drop), NotFormatted),
+        (start(cluster.config(9)).map(drop), NotFormatted),
+        (bootstrap(&empty, &cluster.nodes), NotFormatted),
+        (format(&missing, "c", 1, "no port").map(drop), InvalidInput),
+        (format(&missing, "c", 1, "a:1,b:2").map(drop), InvalidInput),
+        (format(&empty, "c", 1, "a:0").map(drop), InvalidInput),
+        (format(&empty, "c", -1, "a:1").map(drop), InvalidInput),
+        (format(cluster.directory(0), "c", 1, "a:1").map(drop), AlreadyFormatted),
+        (bootstrap(cluster.directory(1), &[]), InvalidInput),
+        (bootstrap(cluster.directory(1), &[first]), InvalidInput),
+        (bootstrap(cluster.directory(1), &[second.clone(), second]), InvalidInput),
+        (changed(|config| config.nodes.clear()), InvalidInput),
+        (changed(|config| config.nodes.push("no port".into())), InvalidInput),
+        (changed(|config| config.max_connections = 5), InvalidInput),
+        (changed(|config| config.max_open_proposals = 0), InvalidInput),
+        (changed(|config| config.snapshot_retention = Duration::MAX), InvalidInput),
+        (start(cluster.config(1)).map(drop), Other),
+    ];
+    for (index, (result, kind)) in results.into_iter().enumerate() {
+        assert_eq!(result.map_err(|error| error.kind()), Err(kind), "case {index}");
+    }
+    assert!(!missing.exists() && fs::read_dir(empty)?.count() == 0);
+    let node = start(cluster.config(0))?;
+    assert_locked(&cluster, 0);
+    assert_eq!(node.status().local, cluster.nodes[0]);
+    shut_down(&[node])?;
+    let again = bootstrap(cluster.directory(0), &cluster.nodes);
+    assert_eq!(again.unwrap_err().kind(), AlreadyFormatted);
+    Ok(())
+}
+
+#[test]
+fn a_shutdown_without_a_quorum_frees_the_port_the_directory_and_the_state() -> Result {
+    let cluster = Cluster::new(2, 2)?;
+    let (node, log) = cluster.start(0)?;
+    let mut idle = TcpStream::connect(&cluster.addresses[0])?;
+    let (proposal, caught_up) = (node.propose("a", Duration::MAX), node.caught_up(Duration::MAX));
+    node.shut_down(WAIT).wait()?;
+    assert_eq!(Arc::strong_count(&log.0), 1);
+    let (again, _) = cluster.start(0)?;
+    assert_eq!(not_applied(proposal.wait()), ErrorKind::Stopped);
+    assert_eq!(caught_up.wait().unwrap_err().kind(), ErrorKind::Stopped);
+    let change = node.add_voter(&cluster.nodes[1], WAIT).wait();
+    assert_eq!(change.unwrap_err().kind(), ErrorKind::Stopped);
+    // A connection that is still served would stay open for a minute.
+    idle.set_read_timeout(Some(Duration::from_secs(30)))?;
+    let read = idle.read(&mut [0]).map_err(|error| error.kind());
+    assert!(matches!(read, Ok(0) | Err(std::io::ErrorKind::ConnectionReset)), "{read:?}");
+    node.shut_down(WAIT).wait()?;
+    shut_down(&[again])
+}
+
+#[test]
+fn a_leader_that_shuts_down_hands_over_and_leaves_its_commands_known() -> Result {
+    let cluster = Cluster::new(3, 3)?;
+    let (nodes, logs) = cluster.start_all()?;
+    let first = leader(&nodes);
+    let next = (first + 1) % 3;
+    let pending: Vec<_> = (0..50).map(|index| nodes[first].propose([index], WAIT)).collect();
+    nodes[first].shut_down(WAIT).wait()?;
+    let results: Vec<_> = pending.into_iter().map(Pending::wait).collect();
+    commit(&nodes[next], "last")?;
+    assert_ne!(leader(&nodes), first);
+    for (index, result) in (0..).zip(results) {
+        let count = logs[next].commands().iter().filter(|it| it.as_bytes() == [index]).count();
+        match result {
+            Ok(_) => assert_eq!(count, 1),
+            Err(ProposeError::NotApplied(_)) => assert_eq!(count, 0),
+            // On a slow machine, the commit can outlast the moment that it gets.
+            Err(_) => assert!(count <= 1),
+        }
+    }
+    shut_down(&nodes)
+}
+
+#[test]
+fn dropping_the_last_handle_shuts_the_node_down() -> Result {
+    let cluster = Cluster::new(1, 1)?;
+    let (node, log) = cluster.start(0)?;
+    let (clone, stopped) = (node.clone(), node.stopped());
+    drop(node);
+    commit(&clone, "a")?;
+    drop(clone);
+    stopped.wait()?;
+    assert_eq!(Arc::strong_count(&log.0), 1);
+    shut_down(&[start(cluster.config(0))?])
+}
+
+#[test]
+fn time_limits_hold_while_the_state_machine_hangs() -> Result {
+    let cluster = Cluster::new(1, 1)?;
+    let ((enter, entered), (release, released)) = (mpsc::channel(), mpsc::channel());
+    let hook = move |name: &str, _| {
+        if name == "apply" {
+            enter.send(())?;
+            released.recv()?;
+        }
+        Ok(())
+    };
+    let log = Log::default();
+    let node = Node::start(cluster.config(0), Hooked(log.clone(), hook))?;
+    let taken = node.propose("taken", Duration::from_secs(5));
+    entered.recv_timeout(WAIT)?;
+    assert_eq!(not_applied(node.propose("queued", SHORT).wait()), ErrorKind::TimedOut);
+    let change = node.remove_voter(&cluster.nodes[0], SHORT).wait();
+    assert_eq!(change.unwrap_err().kind(), ErrorKind::TimedOut);
+    assert_eq!(node.shut_down(SHORT).wait().unwrap_err().kind(), ErrorKind::TimedOut);
+    assert_eq!(unknown(taken.wait()), ErrorKind::TimedOut);
+    assert_locked(&cluster, 0);
+    assert!(!node.status().is_stopped);
+    release.send(())?;
+    node.stopped().wait()?;
+    assert_eq!(log.commands(), ["taken"]);
+    Ok(())
+}
+
+/// The only voter is formatted again with its former cluster id, which the guide forbids.
+#[test]
+fn a_node_that_cannot_store_its_marker_outlasts_a_shutdown() -> Result {
+    let mut cluster = Cluster::new(2, 1)?;
+    let (nodes, _) = cluster.start_all()?;
+    commit(&nodes[1], "a")?;
+    nodes[0].shut_down(WAIT).wait()?;
+    cluster.replace_disk(0)?;
+    bootstrap(cluster.directory(0), &cluster.nodes[..1])?;
+    // A file cannot be renamed to the name of a directory, so it stays `temporary`.
+    let marker = cluster.directory(1).join("diverged");
+    fs::create_dir(&marker)?;
+    let (voter, _) = cluster.start(0)?;
+    let temporary = cluster.directory(1).join("temporary");
+    let is_empty = || fs::metadata(&temporary).is_ok_and(|file| file.len() == 0);
+    wait_until("the node tries to store its marker", || {
+        (0..20).all(|_| {
+            thread::sleep(Duration::from_millis(10));
+            is_empty()
+        })
+    });
+    assert_eq!(nodes[1].shut_down(SHORT).wait().unwrap_err().kind(), ErrorKind::TimedOut);
+    assert_locked(&cluster, 1);
+    fs::remove_dir(marker)?;
+    assert_eq!(nodes[1].stopped().wait().unwrap_err().kind(), ErrorKind::Diverged);
+    assert_eq!(start(cluster.config(1)).unwrap_err().kind(), ErrorKind::Diverged);
+    shut_down(&[voter])
+}
+
+/// The test runs itself in a process with few descriptors, and takes all of them there.
+#[test]
+fn a_node_commits_without_a_free_descriptor_until_it_needs_a_file() -> Result {
+    const IS_LIMITED: &str = "QUORUM_IS_LIMITED";
+    if env::var_os(IS_LIMITED).is_none() {
+        let output = Command::new("sh")
+            .args(["-c", r#"ulimit -n 256 && exec "$@""#, "sh"])
+            .arg(env::current_exe()?)
+            .arg("a_node_commits_without_a_free_descriptor")
+            .env(IS_LIMITED, "yes")
+            .output()?;
+        assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+        return Ok(());
+    }
+    let cluster = Cluster::new(1, 1)?;
+    let mut config = cluster.config(0);
+    config.records_per_snapshot = 20;
+    let node = start(config)?;
+    let taken: Vec<_> = iter::from_fn(|| File::open("/dev/null").ok()).collect();
+    let acknowledged = (0..100).take_while(|_| node.propose("a", WAIT).wait().is_ok()).count();
+    let error = node.stopped().wait().unwrap_err().to_string();
+    drop(taken);
+    // Three records are the quorum's own, and the snapshot comes before the last response.
+    assert_eq!(acknowledged, 16);
+    assert!(error.contains("temporary cannot be opened: Too many open files"), "{error}");
+    Ok(())
+}

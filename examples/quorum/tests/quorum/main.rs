@@ -1,0 +1,22 @@
+//! The package, as a host uses it. `tests/kraft/example_host.rs` simulates the same files.
+
+// The package needs Unix.
+#![cfg(unix)]
+#![allow(
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::std_instead_of_alloc,
+    clippy::std_instead_of_core,
+    clippy::unwrap_used,
+    reason = "a test has the standard library, and may fail by panicking"
+)]
+
+mod cluster;
+mod faults;
+mod formats;
+mod guide;
+mod lifecycle;
+mod proposals;
+mod server;
+mod state_machine;
+mod voters;

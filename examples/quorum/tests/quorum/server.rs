@@ -1,0 +1,103 @@
+//! A server on Tokio with a persistent store, which `faults.rs` runs as a process.
+//!
+//! It proposes commands all the time, and prints the result of each. It takes orders as lines on its
+//! standard input, and shuts down at the end of that.
+
+use crate::cluster::{Log, Result, WAIT};
+use kafka_coordination_quorum::{
+    Config, Node, ProposeError, SnapshotReader, SnapshotWriter, StateMachine,
+};
+use std::fs::File;
+use std::io::{self, Seek, Write};
+use std::path::Path;
+use std::time::Duration;
+use std::{process, thread};
+
+/// The time limit of each client, in milliseconds. The short ones end at each stage of a proposal.
+const TIMEOUTS_MS: [u64; 6] = [3, 20, 200, 1_000, 5_000, 20_000];
+
+/// A file with a line for each command. After each restart, it is ahead of the latest snapshot.
+struct Store {
+    log: Log,
+    file: File,
+}
+
+impl StateMachine for Store {
+    fn apply(&mut self, offset: i64, command: &[u8]) -> Result<Vec<u8>> {
+        self.file.write_all(&[command, b"\n"].concat())?;
+        self.log.apply(offset, command)
+    }
+
+    fn snapshot(&mut self, end_offset: i64, snapshot: &mut SnapshotWriter) -> Result {
+        self.log.snapshot(end_offset, snapshot)
+    }
+
+    fn restore(&mut self, end_offset: i64, snapshot: &mut SnapshotReader) -> Result {
+        self.log.restore(end_offset, snapshot)?;
+        self.file.set_len(0)?;
+        self.file.rewind()?;
+        let lines: String = self.log.commands().into_iter().map(|it| it + "\n").collect();
+        self.file.write_all(lines.as_bytes())?;
+        println!("\nrestored {end_offset}");
+        Ok(())
+    }
+}
+
+/// `name` makes the commands of this process unique.
+pub(crate) fn run(name: &str, directory: &Path, nodes: &[&str]) -> Result {
+    tracing_subscriber::fmt().with_ansi(false).with_writer(io::stderr).init();
+    let log = Log::default();
+    let path = directory.join("store");
+    let file = File::options().write(true).create(true).truncate(false).open(path)?;
+    let mut config = Config::new(directory, nodes.iter().copied());
+    config.records_per_snapshot = 50;
+    config.snapshot_retention = Duration::from_secs(1);
+    let node = Node::start(config, Store { log: log.clone(), file })?;
+    let stopped = node.stopped();
+    thread::spawn(move || {
+        if let Err(error) = stopped.wait() {
+            eprintln!("the node has stopped: {error}");
+            process::exit(1);
+        }
+    });
+
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_time().build()?;
+    let clients = TIMEOUTS_MS.map(|ms| {
+        let (name, timeout) = (format!("{name}-{ms}"), Duration::from_millis(ms));
+        runtime.spawn(propose(node.clone(), log.clone(), name, timeout))
+    });
+    for order in io::stdin().lines() {
+        match order?.split_once(' ') {
+            Some(("add", voter)) => node.add_voter(&voter.parse()?, WAIT).wait()?,
+            Some(("remove", voter)) => node.remove_voter(&voter.parse()?, WAIT).wait()?,
+            _ => return Err("the order is unknown".into()),
+        }
+        println!("done");
+    }
+    runtime.block_on(async {
+        node.shut_down(Duration::from_secs(30)).await?;
+        for client in clients {
+            client.await?;
+        }
+        Ok(())
+    })
+}
+
+async fn propose(node: Node, log: Log, name: String, timeout: Duration) {
+    for number in (0..).take_while(|_| !node.status().is_stopped) {
+        let command = format!("{name}-{number}");
+        match node.propose(&*command, timeout).await {
+            Ok(response) => {
+                let is_local = log.command_of(&response).as_ref() == Some(&command);
+                let result = if is_local { "applied" } else { "missing" };
+                let status = node.status();
+                let leads = status.leader_id == Some(status.local.node_id());
+                println!("{result} {command} {} {leads}", String::from_utf8_lossy(&response));
+            }
+            Err(ProposeError::NotApplied(_)) => println!("not-applied {command}"),
+            Err(_) => println!("unknown {command}"),
+        }
+        tokio::time::sleep(Duration::from_millis(30)).await;
+    }
+}
