@@ -191,6 +191,8 @@ pub(crate) struct Rollback<U> {
     pub(crate) undo: Vec<U>,
     /// The write exceeded the maximum batch size, so a retry would fail too.
     pub(crate) is_oversized: bool,
+    /// Whether the oldest entry belongs to that write, and not to one that only fails with it.
+    pub(crate) has_own_entry: bool,
 }
 
 /// The uncommitted writes of one partition. `U` is an undo entry, `T` a deferred event, and `S`
@@ -461,6 +463,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             Err(code) => code,
         };
         let (is_shared, is_oversized) = (write.operations > 1, write.is_oversized);
+        let has_own_entry = write.undo.entries > 0;
         warn!(%code, is_oversized, "the log has refused a write: rolling back");
         let mut undo = UndoSpan { store_start: write.undo.store_start, ..UndoSpan::default() };
         for write in self.writes.drain(self.appended..) {
@@ -479,7 +482,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             };
             (deferred.event, failure)
         }));
-        Some(Rollback { undo: self.roll_back(undo), is_oversized })
+        Some(Rollback { undo: self.roll_back(undo), is_oversized, has_own_entry })
     }
 
     /// Advances the high watermark, which never decreases. Drops committed writes' undo entries.

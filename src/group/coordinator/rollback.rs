@@ -124,9 +124,9 @@ impl GroupCoordinator {
         self.per_type.streams.queue_topology_epoch_changes(rollback.undo.iter(), &self.groups);
         self.has_rolled_back = true;
         let mut summaries = self.summarize_undo(&rollback.undo);
-        // An oversized write has one operation, the oldest, and later writes only fail with it. A
-        // commit of offsets may have no entry here, and then the next group is taken for the cause.
-        let is_too_large = rollback.is_oversized && failure.is_too_large();
+        // An oversized write has one operation, the oldest, and later writes only fail with it.
+        let is_too_large =
+            rollback.is_oversized && rollback.has_own_entry && failure.is_too_large();
         let too_large = rollback.undo.last().map(Undo::group).filter(|_| is_too_large);
         for dropped in self.roll_back_all(rollback.undo).into_iter().rev() {
             let Some((key, group)) = self.groups.find_mut(&dropped.group) else { continue };

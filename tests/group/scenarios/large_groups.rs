@@ -1,7 +1,7 @@
 //! Groups whose records exceed the maximum batch size, and the backoff after such failures.
 
 use super::classic_client::{Client, join_request};
-use super::host::{GROUP, Host, Partitions, REQUEST, SESSION_TIMEOUT_MS, join_heartbeat};
+use super::host::{GROUP, Host, Partitions, REQUEST, SESSION_TIMEOUT_MS, commit, join_heartbeat};
 use super::requests::{as_strs, error_code, names};
 use kafka_coordination::group::{
     ClassicGroupError, ConsumerGroupError, ConsumerGroupState, ConsumerHeartbeat, GroupConfig,
@@ -159,18 +159,26 @@ fn an_oversized_upgrade_is_too_large_only_if_the_log_has_said_so() {
 
 #[test]
 fn an_upgrade_that_is_rolled_back_behind_the_oversized_write_of_another_group_is_retried() {
-    let mut host = host();
-    host.join("classic", &["a"], &[]);
-    host.create_topic("wide", 2_000);
-    let wide = ConsumerHeartbeat { group_id: "other", ..join_heartbeat("m", TOPICS) };
-    host.call(|it, env| {
-        it.consumer_heartbeat(REQUEST, &wide, env);
-        it.consumer_heartbeat(RequestId(2), &join_heartbeat("m", &["a"]), env);
-    });
-    let unavailable = ErrorCode::CoordinatorNotAvailable;
-    assert_eq!(host.join_consumer(GROUP, "m", &["a"]), unavailable);
-    host.advance(5_000);
-    assert_eq!(host.join_consumer(GROUP, "m", &["a"]), ErrorCode::None);
+    for is_commit in [false, true] {
+        let mut host = host();
+        host.join("classic", &["a"], &[]);
+        host.create_topic("wide", 2_000);
+        let wide = ConsumerHeartbeat { group_id: "other", ..join_heartbeat("m", TOPICS) };
+        // The group exists after this, so that its next commit has nothing to roll back but offsets.
+        host.call(commit("other", [0]));
+        host.call(|it, env| {
+            if is_commit {
+                commit("other", 0..200)(it, env);
+            } else {
+                it.consumer_heartbeat(REQUEST, &wide, env);
+            }
+            it.consumer_heartbeat(RequestId(2), &join_heartbeat("m", &["a"]), env);
+        });
+        let unavailable = ErrorCode::CoordinatorNotAvailable;
+        assert_eq!(host.join_consumer(GROUP, "m", &["a"]), unavailable, "{is_commit}");
+        host.advance(5_000);
+        assert_eq!(host.join_consumer(GROUP, "m", &["a"]), ErrorCode::None);
+    }
 }
 
 #[test]
