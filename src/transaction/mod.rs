@@ -1,7 +1,10 @@
 //! The transactions of producers (KIP-98, KIP-890): which transaction a producer is in, how it
 //! ends, and which partitions still lack its marker.
 //!
-//! Start at [`TransactionCoordinator`]. A producer is identified by its *transactional id*. The
+//! A host takes a [`TransactionShard`](crate::broker::TransactionShard): see `docs/embedding.md`. This
+//! page is about the lower level, [`TransactionCoordinator`].
+//!
+//! A producer is identified by its *transactional id*. The
 //! coordinator of that transactional id
 //!
 //! 1. assigns a producer id and epoch, which fence earlier producers with the same

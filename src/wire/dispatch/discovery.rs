@@ -22,7 +22,7 @@ use crate::wire::str_bytes;
 ///
 /// | API | from version | for |
 /// | --- | --- | --- |
-/// | `Metadata` | 10 | the topic ids in the assignments of consumer groups |
+/// | `Metadata` | 12 | KIP-848, whose consumers look up topics by id |
 /// | `Fetch`, `ListOffsets` | 4, 2 | the isolation level |
 /// | `Produce` | 12 | `transaction.version` 2, at which `Produce` adds the partition to the transaction |
 pub const APIS: [(ApiKey, RangeInclusive<i16>); 21] = [
