@@ -63,13 +63,11 @@ impl Drop for Listeners {
         for (address, copy, thread) in self.threads.drain(..) {
             // On Linux, this ends `accept`, even if the process has no descriptor left.
             #[cfg(unix)]
-            let copy = TcpStream::from(std::os::fd::OwnedFd::from(copy));
-            #[cfg(unix)]
-            let needs_connection = copy.shutdown(Shutdown::Both).is_err();
+            drop(TcpStream::from(std::os::fd::OwnedFd::from(copy)).shutdown(Shutdown::Both));
             #[cfg(not(unix))]
-            let needs_connection = true;
             drop(copy);
-            while needs_connection && !thread.is_finished() {
+            // Elsewhere only a connection does, which can take the descriptor of that copy.
+            while !thread.is_finished() {
                 let _is_refused = TcpStream::connect_timeout(&address, Duration::from_millis(100));
                 thread::sleep(Duration::from_millis(10));
             }

@@ -2,7 +2,11 @@
 //!
 //! `cargo run --release -p kafka-coordination-quorum --example proposal_rate -- NEW_DIRECTORY`
 
-#![allow(clippy::std_instead_of_core, reason = "a program, which has the standard library")]
+#![allow(
+    clippy::std_instead_of_alloc,
+    clippy::std_instead_of_core,
+    reason = "a program, which has the standard library"
+)]
 
 #[cfg(not(unix))]
 fn main() {

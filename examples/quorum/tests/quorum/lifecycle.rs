@@ -92,7 +92,7 @@ fn a_shutdown_without_a_quorum_frees_the_port_the_directory_and_the_state() -> R
 }
 
 #[test]
-fn a_leader_that_shuts_down_hands_over_and_leaves_its_commands_known() -> Result {
+fn a_leader_that_shuts_down_hands_over_and_gives_each_proposal_a_true_result() -> Result {
     let cluster = Cluster::new(3, 3)?;
     let (nodes, logs) = cluster.start_all()?;
     let first = leader(&nodes);
