@@ -25,6 +25,7 @@ import in_process
 import killed
 import large_batches
 import limits
+import linked
 import operator_tools
 import own_tests
 import pattern
@@ -62,7 +63,15 @@ LOGS, DATA = WORK / "logs", WORK / "data"
 LOSSES = "--drop-responses=0.05"
 SHORT_INTERVALS = "--heartbeat=500", "--rebalance-delay=0"
 # The name prefixes of the scenarios that `--turn` never leaves out.
-IN_EACH_TURN = "idempotent", "transactions", "diskless-s3", "refusals-node", "refusals-diskless", table.PREFIX
+IN_EACH_TURN = (
+    "idempotent",
+    "transactions",
+    "diskless-s3",
+    "refusals-node",
+    "refusals-diskless",
+    linked.IN_CI,
+    table.PREFIX,
+)
 
 
 def main():
@@ -323,6 +332,7 @@ def with_files(run_scenario, kinds, options, program):
         run_scenario("host-stored-groups", stored_groups.kills, start=stored_groups.Example)
     if is_example:
         broker_layer.run_scenarios(run_scenario, kinds)
+        linked.run_scenarios(run_scenario, kinds, is_selected=bool(options.only))
 
 
 def arguments():

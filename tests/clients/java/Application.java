@@ -23,14 +23,16 @@ public final class Application {
     private final String broker;
     private final KafkaProducer<String, byte[]> producer;
 
-    private Application(String broker) {
+    private Application(String broker, String mode) {
         this.broker = broker;
-        Map<String, Object> configs = Map.of("bootstrap.servers", broker);
+        Map<String, Object> configs = mode.equals("hasty")
+            ? Map.of("bootstrap.servers", broker, "delivery.timeout.ms", 3000, "request.timeout.ms", 2900)
+            : Map.of("bootstrap.servers", broker);
         this.producer = new KafkaProducer<>(configs, new StringSerializer(), new ByteArraySerializer());
     }
 
     public static void main(String[] arguments) throws IOException {
-        Application application = new Application(arguments[0]);
+        Application application = new Application(arguments[0], arguments[1]);
         System.out.println("done");
         BufferedReader commands = new BufferedReader(new InputStreamReader(System.in));
         for (String line = commands.readLine(); line != null; line = commands.readLine()) {

@@ -12,6 +12,7 @@ MODES = {
     "default": {},
     "idempotent": {"enable.idempotence": True},
     "expiring": {"enable.idempotence": True, "message.timeout.ms": 30_000},
+    "hasty": {"enable.idempotence": True, "message.timeout.ms": 3_000},
     "acks=0": {"acks": 0},
 }
 

@@ -12,8 +12,13 @@ type franzGo struct {
 	producer *kgo.Client
 }
 
-func newFranzGo(broker, _ string) library {
-	return franzGo{broker, must(kgo.NewClient(kgo.SeedBrokers(broker)))}
+func newFranzGo(broker, mode string) library {
+	uncompressed := kgo.ProducerBatchCompression(kgo.NoCompression())
+	modes := map[string][]kgo.Opt{
+		"uncompressed": {uncompressed},
+		"hasty":        {uncompressed, kgo.RecordDeliveryTimeout(3 * time.Second)},
+	}
+	return franzGo{broker, must(kgo.NewClient(append(modes[mode], kgo.SeedBrokers(broker))...))}
 }
 
 func (client franzGo) send(topic string, records []record) {

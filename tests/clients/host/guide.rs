@@ -1,0 +1,87 @@
+//! A host of the code that `docs/modules/producer.md` prints.
+
+#![expect(dead_code, reason = "there is no follower to call `replicate`")]
+
+include!("../../producer/guide/host.rs");
+
+use crate::storage::{Fault, Storage};
+use crate::topics::{Partition, Topics, now};
+use kafka_coordination::wire::dispatch::Context;
+use kafka_coordination::wire::kafka_protocol::messages::produce_response::{
+    PartitionProduceResponse, TopicProduceResponse,
+};
+use kafka_coordination::wire::kafka_protocol::messages::{ProduceRequest, ProduceResponse};
+
+impl Log for Storage {
+    fn is_leader(&self) -> bool {
+        self.outage.is_none_or(Fault::has_unknown_outcome)
+    }
+
+    fn offsets(&self) -> Range<i64> {
+        0..self.end_offset()
+    }
+
+    fn read_all(&mut self) -> impl Iterator<Item = std::io::Result<Vec<u8>>> {
+        let error = self.outage.map(|_| Err(std::io::Error::other("the storage is unavailable")));
+        error.into_iter().chain(self.batches().map(|it| Ok(it.bytes().to_vec())))
+    }
+
+    fn append(&mut self, batches: &[u8], _: i64) -> WriteOutcome {
+        let is_unknown = self.write(batches.to_vec()).is_some_and(Fault::has_unknown_outcome);
+        if is_unknown { WriteOutcome::Unknown } else { WriteOutcome::Stored }
+    }
+}
+
+pub(crate) struct GuidePartition {
+    storage: Storage,
+    producers: PartitionProducers,
+}
+
+impl GuidePartition {
+    pub(crate) fn new() -> Self {
+        Self { storage: Storage::default(), producers: PartitionProducers::new(rand::random()) }
+    }
+}
+
+impl Partition for GuidePartition {
+    type Connection = ProducerConnection;
+    /// The guide's code has no error for an unknown topic id.
+    const MAX_PRODUCE_VERSION: i16 = 12;
+
+    fn storage(&mut self) -> &mut Storage {
+        &mut self.storage
+    }
+
+    fn restore(&mut self) {
+        self.storage.outage = None;
+    }
+
+    fn produce(
+        connection: &mut ProducerConnection,
+        request: ProduceRequest,
+        _: &Context<'_>,
+        topics: &mut Topics<Self>,
+    ) -> Option<ProduceResponse> {
+        let mut response = ProduceResponse::default();
+        for topic in request.topic_data {
+            let mut results = Vec::new();
+            for data in topic.partition_data {
+                let mut partition = topics.partition(&topic.name, data.index);
+                let parts = partition.as_mut().map(|it| (&mut it.storage, &mut it.producers));
+                let result = PartitionProduceResponse::default().with_index(data.index);
+                results.push(match produce(connection, parts, data.records?.to_vec(), now()) {
+                    // Step 6: a broker that has stopped leading closes the connection.
+                    Ok(_) if partition.is_some_and(|it| !it.storage.is_leader()) => return None,
+                    Ok(offsets) => result.with_base_offset(offsets.start),
+                    Err(BatchRejection::Respond(code)) => {
+                        result.with_base_offset(-1).with_error_code(code.code())
+                    }
+                    Err(BatchRejection::Close) => return None,
+                });
+            }
+            let topic = TopicProduceResponse::default().with_name(topic.name);
+            response.responses.push(topic.with_partition_responses(results));
+        }
+        Some(response)
+    }
+}

@@ -1,0 +1,168 @@
+//! A host of the `broker` layer: a `ProduceOrder` for each connection, and a `PartitionLog` for each
+//! partition.
+
+use crate::storage::{Fault, Storage};
+use crate::topics::{Partition, Topics, now};
+use kafka_coordination::TopicPartition;
+use kafka_coordination::broker::{LogValidator, OwnedBatch, PartitionLog, WriteQueue};
+use kafka_coordination::producer::{FirstSequence, ProducerConfig};
+use kafka_coordination::wire::dispatch::{
+    Call, CombinedAppend, Context, PreparedAppend, ProduceOrder, ProduceOutcome, Reply,
+};
+use kafka_coordination::wire::kafka_protocol::messages::{ProduceRequest, ProduceResponse};
+
+/// How batches reach the storage, and so how an unknown outcome is reported.
+#[derive(Clone, Copy)]
+pub(crate) enum Way {
+    /// The `PendingWrite` is dropped.
+    Pending,
+    /// `CombinedAppend::abandon`.
+    Combined,
+    /// `WriteQueue::failed`.
+    Queue,
+}
+
+pub(crate) struct LayerPartition {
+    way: Way,
+    storage: Storage,
+    log: PartitionLog,
+    /// Each partition has its own, so that a fault hits only one client.
+    queue: WriteQueue,
+}
+
+fn new_log(partition: TopicPartition) -> PartitionLog {
+    let config = ProducerConfig::recommended().with_first_sequence(FirstSequence::Any);
+    PartitionLog::new(partition, config)
+}
+
+impl LayerPartition {
+    pub(crate) fn new(partition: TopicPartition, way: Way) -> Self {
+        let (log, queue) = (new_log(partition), WriteQueue::new(usize::MAX));
+        let mut new = Self { way, storage: Storage::default(), log, queue };
+        new.lead();
+        new
+    }
+
+    fn lead(&mut self) {
+        if let Way::Queue = self.way {
+            self.queue.open(&mut self.log, 0).unwrap();
+        } else {
+            self.log.set_leader_epoch(Some(0));
+            self.log.advance_high_watermark(self.log.end_offset());
+        }
+    }
+
+    /// Returns whether the outcome is known.
+    fn store(&mut self, batch: &OwnedBatch) -> bool {
+        match (self.storage.write(batch.parts().concat()), self.way) {
+            (None, _) => {}
+            (Some(fault), _) if fault.has_unknown_outcome() => return false,
+            (Some(_), Way::Queue) => self.queue.close(&mut self.log),
+            (Some(_), _) => self.log.set_leader_epoch(None),
+        }
+        true
+    }
+
+    fn append(&mut self, append: PreparedAppend) -> Reply {
+        match self.way {
+            Way::Pending => self.append_pending(append),
+            Way::Combined => self.append_combined(append),
+            Way::Queue => self.append_queued(append),
+        }
+    }
+
+    fn append_pending(&mut self, mut append: PreparedAppend) -> Reply {
+        let base_offset = self.storage.end_offset();
+        if let Some(batch) = append.begin_write(&mut self.log, now())
+            && self.store(batch)
+        {
+            append.written(&mut self.log, base_offset, now());
+        }
+        append.finish(&self.log)
+    }
+
+    fn append_combined(&mut self, append: PreparedAppend) -> Reply {
+        let base_offset = self.storage.end_offset();
+        let (mut replies, write) = CombinedAppend::begin(&mut self.log, [((), append)], now());
+        if let Some(write) = write {
+            replies = if self.store(&write.batches()[0]) {
+                write.written(&mut self.log, base_offset..self.storage.end_offset(), now())
+            } else {
+                write.abandon()
+            };
+        }
+        replies.remove(0).1
+    }
+
+    fn append_queued(&mut self, mut append: PreparedAppend) -> Reply {
+        append.append(&mut self.log, now(), |batch| self.queue.push(batch));
+        append.finish(&self.log)
+    }
+
+    /// Writes what is queued.
+    fn flush(&mut self) {
+        if let Some(write) = self.queue.next_write(usize::MAX) {
+            let is_known = self.store(&write.batches()[0]);
+            let report = if is_known { WriteQueue::stored } else { WriteQueue::failed };
+            for update in report(&mut self.queue, write) {
+                update.apply(&mut self.log);
+            }
+        }
+    }
+}
+
+impl Partition for LayerPartition {
+    type Connection = ProduceOrder;
+    const MAX_PRODUCE_VERSION: i16 = 13;
+
+    fn storage(&mut self) -> &mut Storage {
+        &mut self.storage
+    }
+
+    fn restore(&mut self) {
+        self.storage.outage = None;
+        self.log = new_log(self.log.partition().clone());
+        for batch in self.storage.batches() {
+            self.log.replay(&batch, now()).unwrap();
+        }
+        self.lead();
+    }
+
+    fn produce(
+        order: &mut ProduceOrder,
+        request: ProduceRequest,
+        context: &Context<'_>,
+        topics: &mut Topics<Self>,
+    ) -> Option<ProduceResponse> {
+        let mut exchange = order.begin(request, context, now());
+        let mut loses_response = false;
+        while let Some((id, call)) = exchange.next_call() {
+            let TopicPartition { topic, partition } = match &call {
+                Call::Append(call) => call.partition(),
+                Call::Commit(call) => call.partition(),
+                other => panic!("there are no transactions: {other:?}"),
+            };
+            let partition = topics.partition(topic, *partition).unwrap();
+            let was_available = partition.storage.outage.is_none();
+            let reply = match call {
+                Call::Append(call) => {
+                    let validator = LogValidator::default();
+                    partition.append(call.validate(&validator, now(), &mut |_, _| None))
+                }
+                Call::Commit(call) => {
+                    partition.flush();
+                    call.poll(&partition.log).expect("no write is in flight")
+                }
+                _ => unreachable!("only these have a partition"),
+            };
+            loses_response |= was_available && partition.storage.outage == Some(Fault::Unanswered);
+            exchange.complete(id, reply);
+        }
+        order.end(&mut exchange, now());
+        match exchange.into_response(context, 0) {
+            ProduceOutcome::Respond(response) => (!loses_response).then_some(response),
+            ProduceOutcome::Close(_) => None,
+            ProduceOutcome::NoResponse => panic!("each producer is idempotent"),
+        }
+    }
+}
