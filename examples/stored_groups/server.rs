@@ -32,7 +32,8 @@ const MAX_REQUEST_BYTES: u32 = 1 << 20;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 const APIS: [(ApiKey, RangeInclusive<i16>); 9] = [
-    (ApiKey::ApiVersions, 0..=4),
+    // `encode_response` knows version 5, so clients could not read its rejection.
+    (ApiKey::ApiVersions, 0..=5),
     (ApiKey::Metadata, 0..=MAX_METADATA),
     (ApiKey::FindCoordinator, 0..=6),
     (ApiKey::ListOffsets, 1..=7),

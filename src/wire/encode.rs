@@ -40,7 +40,9 @@ pub fn encode_request(
 /// Appends a response's header and body to `out`, without the frame's length prefix. `request`
 /// supplies the API key, version and correlation id.
 ///
-/// An `ApiVersions` request of an unknown version gets a response of version 0 (KIP-511).
+/// An `ApiVersions` request of an unknown version gets a response of version 0 (KIP-511). Clients
+/// expect that of each `UNSUPPORTED_VERSION`. So if you reject a version that this crate knows, which
+/// is any up to 5, set the version in `request` to 0.
 ///
 /// # Errors
 ///
