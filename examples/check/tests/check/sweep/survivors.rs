@@ -33,8 +33,9 @@ const SURVIVORS: &[(&str, &[&str])] = &[
         &["Produce.responses.partition_responses.record_errors"],
     ),
     (
-        "A gap: Java's client sends it back in `ApiVersions` 5, and librdkafka warns if it changes",
-        &["Metadata.cluster_id"],
+        "Java's client sends it back in `ApiVersions` 5, unless it is null. A wrong one fails only \
+         here, where the proxy hides that version from `producer-newer-client`",
+        &["Metadata.cluster_id unset"],
     ),
     (
         "A gap: Java's client throws for a range that is negative or empty",
