@@ -85,7 +85,8 @@ impl<D: Disk> Log<D> {
         let plan = CleaningPlan::without_segments(self.state.offsets(), None, &config, now);
         // No follower needs time to see a tombstone. A consumer of this log can miss one.
         let Some(plan) = plan.map(CleaningPlan::without_delete_retention) else { return Ok(()) };
-        let mut map = self.state.begin_cleaning(plan)?;
+        // Each round starts at offset 0, so it would never reach the keys that the map has no room for.
+        let mut map = self.state.begin_cleaning(plan.with_map_bytes_max(usize::MAX))?;
         for (_, bytes) in self.batches.range(map.offsets()) {
             if map.add(&RecordBatch::read(bytes)?, None)?.is_break() {
                 break;

@@ -1,6 +1,6 @@
 //! The sockets: a thread for each connection, which serves one request after the other.
 
-use crate::disk::SystemDisk;
+use crate::disk::{Disk, SystemDisk};
 use crate::server::{self, Server};
 use crate::{Result, peers};
 use kafka_coordination::ErrorCode;
@@ -9,7 +9,7 @@ use kafka_coordination::wire::dispatch::ProduceOrder;
 use kafka_coordination::wire::kafka_protocol::messages::ApiKey;
 use kafka_coordination::wire::{self, Preamble, WireError};
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -52,29 +52,56 @@ fn serve(server: &Server<SystemDisk>, mut socket: TcpStream, client: SocketAddr)
     let mut order = ProduceOrder::default();
     loop {
         let frame = read_frame(&mut socket)?;
-        if let Some(list) = frame.strip_prefix(peers::TOPICS_REQUEST) {
-            peers::receive_topics(server, str::from_utf8(list)?)?;
-            write_frame(&mut socket, b"")?;
-            continue;
+        if let Some(response) = respond(server, &socket, client.ip(), frame, &mut order)? {
+            write_frame(&mut socket, &response)?;
         }
-        let mut preamble = Preamble::read(&frame)?;
-        let response = match wire::decode_request(frame) {
-            // A newer client learns from a response of version 0 which versions it may use.
-            Err(WireError::UnsupportedVersion { .. })
-                if preamble.api_key == ApiKey::ApiVersions as i16 =>
-            {
-                preamble.api_version = 0;
-                let error = ErrorCode::UnsupportedVersion.code();
-                Some(server::api_versions(0).with_error_code(error).into())
-            }
-            Err(error) => return Err(error.into()),
-            Ok((header, request)) => server.respond(&header, request, client.ip(), &mut order)?,
-        };
-        if let Some(response) = response {
-            let mut frame = BytesMut::new();
-            wire::encode_response(preamble, &response, &mut frame)?;
-            write_frame(&mut socket, &frame)?;
+    }
+}
+
+pub(crate) fn respond<D: Disk>(
+    server: &Server<D>,
+    socket: &TcpStream,
+    client: IpAddr,
+    frame: Bytes,
+    order: &mut ProduceOrder,
+) -> Result<Option<BytesMut>> {
+    if let Some(list) = frame.strip_prefix(peers::TOPICS_REQUEST) {
+        peers::receive_topics(server, str::from_utf8(list)?)?;
+        return Ok(Some(BytesMut::new()));
+    }
+    let mut preamble = Preamble::read(&frame)?;
+    // A coordinator closes the connection before it repeats a marker. If the first copy were written
+    // after the second, it could end the producer's next transaction.
+    // This check misses a copy only if the network delays or loses the close.
+    let turn = (preamble.api_key == ApiKey::WriteTxnMarkers as i16).then(|| server.markers.lock());
+    if turn.is_some() && is_closed(socket)? {
+        return Err(io::Error::from(ErrorKind::ConnectionAborted).into());
+    }
+    let response = match wire::decode_request(frame) {
+        // A newer client learns from a response of version 0 which versions it may use.
+        Err(WireError::UnsupportedVersion { .. })
+            if preamble.api_key == ApiKey::ApiVersions as i16 =>
+        {
+            preamble.api_version = 0;
+            let error = ErrorCode::UnsupportedVersion.code();
+            Some(server::api_versions(0).with_error_code(error).into())
         }
+        Err(error) => return Err(error.into()),
+        Ok((header, request)) => server.respond(&header, request, client, order)?,
+    };
+    let Some(response) = response else { return Ok(None) };
+    let mut frame = BytesMut::new();
+    wire::encode_response(preamble, &response, &mut frame)?;
+    Ok(Some(frame))
+}
+
+fn is_closed(socket: &TcpStream) -> io::Result<bool> {
+    socket.set_nonblocking(true)?;
+    let peeked = socket.peek(&mut [0]);
+    socket.set_nonblocking(false)?;
+    match peeked {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(false),
+        peeked => Ok(peeked? == 0),
     }
 }
 

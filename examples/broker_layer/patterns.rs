@@ -8,7 +8,7 @@ use regex::bytes::RegexBuilder;
 
 /// Compiles a client's regular expression, so that it matches only whole names.
 pub(crate) fn compile(regex: &str) -> Option<IdMatcher> {
-    // The limits bound the time and the memory that a client can take.
+    // The limits bound the memory. A match still takes O(compiled size * length of the name).
     let build = |it: &str| RegexBuilder::new(it).unicode(false).size_limit(1 << 20).build().ok();
     // Without this check, `a)|(b` would escape from the parentheses.
     let is_valid = regex.len() < 1 << 15 && build(regex).is_some();

@@ -54,7 +54,7 @@ pub(crate) fn send_markers<D: Disk>(server: &Server<D>, peer: i32) -> ! {
             Some(ResponseKind::WriteTxnMarkers(response)) => Some(response),
             _ => None,
         };
-        // The shard itself repeats a marker that has failed, after a backoff.
+        // The shard itself repeats a marker that has failed.
         for ((), mark, outcomes) in batch.outcomes(response.as_ref()) {
             server.update(|it| it.with_shards(|shards, _, env| shards.marked(mark, outcomes, env)));
         }

@@ -36,12 +36,23 @@ pub(crate) struct Server<D> {
     broker: Mutex<Broker<D>>,
     /// It wakes the fetches, the timer and the senders of markers.
     changed: Condvar,
+    /// Its holder serves a `WriteTxnMarkers` request. Take it before the broker's lock.
+    pub(crate) markers: Mutex<()>,
+    /// The longest wait of a fetch, which keeps its connection even if the client has gone.
+    pub(crate) max_wait_ms: i32,
 }
 
 impl<D: Disk> Server<D> {
     pub(crate) fn new(broker: Broker<D>, ports: &[u16]) -> Self {
         let brokers = (0..).zip(ports).map(|(id, &port)| (id, HOST, port)).collect();
-        Self { node: broker.node, brokers, broker: Mutex::new(broker), changed: Condvar::new() }
+        Self {
+            node: broker.node,
+            brokers,
+            broker: Mutex::new(broker),
+            changed: Condvar::new(),
+            markers: Mutex::new(()),
+            max_wait_ms: 60_000,
+        }
     }
 
     pub(crate) fn address(&self, id: i32) -> Result<SocketAddr> {
@@ -103,7 +114,7 @@ impl<D: Disk> Server<D> {
             .with_id_patterns(&patterns::compile);
         Ok(Some(match request {
             RequestKind::Produce(it) => return self.produce(it, context, order),
-            RequestKind::Fetch(it) => self.fetch(&it, context).into(),
+            RequestKind::Fetch(it) => self.fetch(it, context).into(),
             RequestKind::ListOffsets(it) => {
                 self.exchange(Exchange::list_offsets(it, context), context).into()
             }
@@ -118,7 +129,7 @@ impl<D: Disk> Server<D> {
             }
             RequestKind::CreateTopics(it) => {
                 let response = self.update(|broker| broker.create_topics(&it, context));
-                // The other brokers get a new topic before its client turns to them.
+                // The brokers that are up get a new topic before its client turns to them.
                 if response.topics.iter().any(|topic| topic.error_code == 0) {
                     self.node.peers().for_each(|peer| peers::send_topics(self, peer));
                 }
@@ -170,10 +181,11 @@ impl<D: Disk> Server<D> {
         reply.recv().unwrap_or_else(|_| ErrorCode::UnknownServerError.into())
     }
 
-    fn fetch(&self, request: &FetchRequest, context: &Context<'_>) -> FetchResponse {
+    fn fetch(&self, mut request: FetchRequest, context: &Context<'_>) -> FetchResponse {
+        request.max_wait_ms = request.max_wait_ms.min(self.max_wait_ms);
         let mut broker = self.lock();
         let now = broker.clock.monotonic();
-        let mut fetch = FetchExchange::new(request, 0, context, &mut broker.sessions, now);
+        let mut fetch = FetchExchange::new(&request, 0, context, &mut broker.sessions, now);
         loop {
             while let Some(call) = fetch.next_call() {
                 let Some(Log { state, batches, .. }) = broker.topics.logs.get(call.partition())

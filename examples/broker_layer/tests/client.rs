@@ -7,17 +7,20 @@ use crate::server::Server;
 use crate::topics::Node;
 use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
 use kafka_coordination::transaction::ProducerKey;
+use kafka_coordination::wire::bytes::BytesMut;
 use kafka_coordination::wire::dispatch::ProduceOrder;
+use kafka_coordination::wire::encode_request;
 use kafka_coordination::wire::kafka_protocol::messages::{
     ApiKey, CreateTopicsRequest, EndTxnRequest, FetchRequest, InitProducerIdRequest,
     ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest,
-    RequestHeader, RequestKind, ResponseKind, TopicName,
+    RequestHeader, RequestKind, ResponseKind, TopicName, WriteTxnMarkersRequest,
     create_topics_request::CreatableTopic,
     fetch_request::{FetchPartition, FetchTopic},
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
     offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     offset_fetch_request::OffsetFetchRequestTopic,
     produce_request::{PartitionProduceData, TopicProduceData},
+    write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic},
 };
 use kafka_coordination::wire::kafka_protocol::protocol::StrBytes;
 use kafka_coordination::{Clock, SystemClock};
@@ -42,6 +45,21 @@ fn topic() -> TopicName {
 /// The id is so long that a few commits make a compaction due.
 fn group() -> StrBytes {
     "g".repeat(7000).into()
+}
+
+/// The frame of a `WriteTxnMarkers` that aborts the producer's transaction in partition 0.
+pub(super) fn abort_marker(producer: ProducerKey) -> BytesMut {
+    let topic =
+        WritableTxnMarkerTopic::default().with_name(topic()).with_partition_indexes(vec![0]);
+    let marker = WritableTxnMarker::default()
+        .with_producer_id(producer.id.into())
+        .with_producer_epoch(producer.epoch)
+        .with_topics(vec![topic]);
+    let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
+    let header = RequestHeader::default().with_request_api_key(ApiKey::WriteTxnMarkers as i16);
+    let mut frame = BytesMut::new();
+    encode_request(&header.with_request_api_version(2), &request.into(), &mut frame).unwrap();
+    frame
 }
 
 pub(super) struct Client(pub(super) Server<SimulatedDisk>);
@@ -151,6 +169,15 @@ impl Client {
             rest = after;
         }
         values
+    }
+
+    /// Asks to wait 24 days for a record in partition 0.
+    pub(super) fn wait_for_a_record(&self) {
+        let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
+        let topic = FetchTopic::default().with_topic(topic()).with_partitions(vec![partition]);
+        let request = FetchRequest::default().with_min_bytes(1).with_max_wait_ms(i32::MAX);
+        let response = ask!(self, Fetch, 12, request.with_topics(vec![topic]));
+        assert_eq!(response.responses[0].partitions[0].error_code, 0);
     }
 
     /// The timestamp and the offset that `ListOffsets` finds in partition 0.

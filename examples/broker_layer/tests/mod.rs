@@ -1,4 +1,4 @@
-//! What no client can test: lost syncs, damaged files, and a wrong start.
+//! What no client can test: lost syncs, damaged files, a wrong start, and late markers.
 //!
 //! `tests/clients/driver/broker_layer.py` has the tests with sockets and with two brokers.
 
@@ -6,16 +6,24 @@ mod client;
 mod simulated_disk;
 
 use crate::broker::Broker;
-use crate::peers;
+use crate::file::DurableFile;
+use crate::log::Log;
 use crate::topics::Node;
+use crate::{network, peers};
 use client::Client;
 use kafka_coordination::broker::{LogValidator, PartitionLog, ValidBatch};
 use kafka_coordination::codecs::Codecs;
 use kafka_coordination::producer::{BatchHeader, Compression, ProducerConfig, encode_records};
+use kafka_coordination::wire::dispatch::ProduceOrder;
 use kafka_coordination::{Timestamp, TopicId, TopicPartition};
 use simulated_disk::{Fault, SimulatedDisk, Stopped, Unsynced};
 use std::collections::BTreeSet;
+use std::io::Read;
+use std::net::{TcpListener, TcpStream};
 use std::panic::{self, AssertUnwindSafe};
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
 
 const ALONE: Node = Node { id: 0, count: 1 };
 /// What the workload writes to each partition.
@@ -223,6 +231,56 @@ fn the_logs_of_both_coordinators_stay_small() {
 
     let client = Client::start(&disk, ALONE).unwrap();
     assert_eq!((client.committed_offset(), client.init_producer(true).epoch), (19, epoch + 1));
+}
+
+/// An offset's key has its group's id, so the keys can be far larger than what a shard counts.
+#[test]
+fn a_compaction_reaches_the_end_of_a_log_with_more_than_128_mib_of_keys() {
+    let (now, mut content) = (Timestamp::from_millis(0), Vec::new());
+    for base_offset in 0..140 {
+        let key = [vec![0; 1 << 20], base_offset.to_string().into()].concat();
+        let header = BatchHeader { base_offset, ..BatchHeader::new(now) };
+        content.extend_from_slice(&encode_records(header, [(&key[..], None)]).unwrap());
+    }
+    // Only the length of the file makes the compaction due.
+    let file = DurableFile::create(&SimulatedDisk::default(), "log", &vec![0; 1 << 20]).unwrap();
+    let mut log = Log::recover(TopicPartition::new("any", 0), file, &content.into(), now).unwrap();
+    log.compact_if_due(now).unwrap();
+    let left = log.batches.values().filter(|batch| batch.len() > 1 << 20).count();
+    assert_eq!(left, 0, "tombstones are left");
+}
+
+#[test]
+fn a_marker_that_its_sender_has_given_up_on_does_not_end_the_next_transaction() {
+    let client = Client::start(&formatted(ALONE), ALONE).unwrap();
+    client.create_topic();
+    let producer = client.init_producer(true);
+    client.send(0, producer, true, "next");
+
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let sender = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    let (mut socket, address) = listener.accept().unwrap();
+    drop(sender);
+    assert_eq!(socket.read(&mut [0]).unwrap(), 0);
+    let (marker, order) = (client::abort_marker(producer).freeze(), &mut ProduceOrder::default());
+    let response = network::respond(&client.0, &socket, address.ip(), marker, order);
+
+    client.commit_transaction(producer);
+    assert_eq!(client.consume(0), ["next"]);
+    assert!(response.is_err());
+}
+
+#[test]
+fn a_fetch_cannot_keep_its_connection_for_as_long_as_it_asks() {
+    let (sender, responded) = mpsc::channel();
+    thread::spawn(move || {
+        let mut client = Client::start(&formatted(ALONE), ALONE).unwrap();
+        client.create_topic();
+        client.0.max_wait_ms = 1;
+        client.wait_for_a_record();
+        sender.send(()).unwrap();
+    });
+    responded.recv_timeout(Duration::from_secs(30)).unwrap();
 }
 
 #[test]
