@@ -325,6 +325,10 @@
 //! can get the error instead. With the feature `wire`, `dispatch::ProduceOrder` remembers these
 //! errors. Either way, set [`FirstSequence::Any`].
 //!
+//! One request does get a response before its connection is closed: that whose write has the unknown
+//! outcome. Send it `REQUEST_TIMED_OUT`, or franz-go 1.22.0 can take a stored batch for not stored, and
+//! then lose later records.
+//!
 //! A host that responds with the error for an unknown partition relies on
 //! [`FirstSequence::ZeroInNewLog`], which the recommended config has. It rejects the second batch
 //! in an empty log. If another producer has written first, the first batch is lost without a warning.
