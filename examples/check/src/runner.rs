@@ -259,8 +259,7 @@ fn run_check(check: &Check, context: &Context) -> Result {
     let result = panic::catch_unwind(AssertUnwindSafe(|| (check.run)(context)))
         .unwrap_or_else(|_| Err(Error::NotChecked("the check has a bug, and has panicked".into())));
     if result.as_ref().is_err_and(Error::is_failure)
-        && let Err(Error::Retriable(came)) =
-            context.briefly(|| Connection::open(context, &context.address))
+        && let Some(came) = client::sign_of_a_stop(context)
     {
         return Err(Error::Gone(came));
     }

@@ -15,6 +15,7 @@ mod records;
 mod sessions;
 mod transactions;
 
+use crate::client;
 use crate::context::Context;
 use crate::error::{Blame, Error, Result};
 use kafka_protocol::messages::ApiKey;
@@ -125,7 +126,9 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Check> {
 fn require_in_oldest_too(context: &Context, mut step: impl FnMut() -> Result) -> Result {
     match step() {
         Ok(()) => context.in_oldest_versions(step).blamed(),
-        Err(error @ Error::NotChecked(_)) => Err(error),
+        Err(error @ (Error::NotChecked(_) | Error::Undecodable(_))) => Err(error),
+        // The step may have stopped the broker, and its check must then be among the suspects.
+        Err(error) if error.is_failure() && client::sign_of_a_stop(context).is_some() => Err(error),
         Err(_) => Ok(()),
     }
 }

@@ -86,7 +86,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "each of five batches on a connection that closes at once, and then again",
         expected: "each to be stored once",
         harm: "A client that loses its connection stores its records twice",
-        repair: "step 4: write in a task that is never cancelled",
+        repair: "\"Failures\": write in a task that is never cancelled",
         run: |context| {
             let (mut log, batches) = with_first_batch_retried(context)?;
             for batch in &batches[1..] {
@@ -262,7 +262,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a batch for a partition that its topic does not have",
         expected: "a closed connection or a retriable error, and nothing to be stored",
         harm: "Records go where no consumer reads them, or fail instead of being retried",
-        repair: "step 5: call `reject`",
+        repair: "step 5: call `refuse_missing`",
         run: |context| {
             let mut log = Log::new(context)?;
             let batch = Producer::new(context, 'a')?.batch_at(0);

@@ -103,6 +103,14 @@ impl<'a> Client<'a> {
     }
 }
 
+/// What comes in place of a new connection, if the broker has stopped.
+pub(crate) fn sign_of_a_stop(context: &Context) -> Option<String> {
+    match context.briefly(|| Connection::open(context, &context.address)) {
+        Err(Error::Retriable(came)) => Some(came),
+        _ => None,
+    }
+}
+
 /// The addresses of all brokers.
 pub(crate) fn brokers(context: &Context) -> Result<Vec<String>> {
     Ok(cluster(context)?.brokers.iter().map(|it| address(&it.host, it.port)).collect())

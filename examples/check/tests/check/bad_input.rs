@@ -112,25 +112,33 @@ fn a_failed_set_up_blames_no_step() {
     );
 }
 
-fn stops_at_commit() -> Hook {
+fn stops_at(key: ApiKey) -> Hook {
     let has_stopped = AtomicBool::new(false);
     Hook::on_frames(None, move |call, frame| {
-        let is_commit = frame[..2] == (ApiKey::OffsetCommit as i16).to_be_bytes();
-        let has_stopped = has_stopped.fetch_or(is_commit, Ordering::SeqCst) || is_commit;
+        let is_fatal = frame[..2] == (key as i16).to_be_bytes();
+        let has_stopped = has_stopped.fetch_or(is_fatal, Ordering::SeqCst) || is_fatal;
         if has_stopped { None } else { call.forward_frame(&frame) }
     })
 }
 
 pub(crate) fn a_broker_that_stops_gets_each_running_check_named() {
-    let proxy = Proxy::start([stops_at_commit()]);
+    let proxy = Proxy::start([stops_at(ApiKey::OffsetCommit)]);
     // The first of these sends no commit, and takes ten seconds.
     let run = Run::of(&[&proxy.address, "--only=group-busy-member", "--only=group-commit"]);
     assert_eq!(run.names("FAIL"), ["group-busy-member"], "{run:#?}");
     assert!(run.output.contains("with --only: group-busy-member, group-commit.\n"), "{run:#?}");
 }
 
+pub(crate) fn a_broker_that_stops_at_an_optional_step_fails_that_check() {
+    assert_eq!(
+        only_line(stops_at(ApiKey::CreatePartitions), "producer-oldest-version"),
+        "FAIL  producer-oldest-version: The broker has stopped. \
+         Got a closed connection in place of the response to ApiVersions."
+    );
+}
+
 pub(crate) fn a_broker_that_stops_gets_no_step_blamed_and_ends_the_run() {
-    let proxy = Proxy::start([stops_at_commit()]);
+    let proxy = Proxy::start([stops_at(ApiKey::OffsetCommit)]);
     let run = Run::of(&[&proxy.address, "--only=group-commit", "--only=group-recreated"]);
     assert_eq!(
         run.output,

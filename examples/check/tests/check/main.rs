@@ -105,6 +105,7 @@ fn faults_that_outlast_a_timeout() {
         bad_input::a_peer_that_is_no_broker_ends_the_run_with_2,
         bad_input::a_broker_that_stops_gets_no_step_blamed_and_ends_the_run,
         bad_input::a_broker_that_stops_gets_each_running_check_named,
+        bad_input::a_broker_that_stops_at_an_optional_step_fails_that_check,
         bad_input::lasting_faults_end_a_check_with_one_escaped_line,
         report::a_check_that_runs_out_of_time_ends_the_run_with_2,
         report::the_junit_report_has_each_line_and_keeps_text_from_the_broker_as_text,

@@ -75,3 +75,13 @@ fn a_stray_byte_in_an_old_version_fails_with_that_cause() {
         assert!(run.output.contains(&came) && run.status == Some(1), "{run:#?}");
     });
 }
+
+#[test]
+fn a_stray_byte_in_each_version_of_an_optional_step_fails_too() {
+    let proxy =
+        Proxy::start([Hook::on_frames(Some(ApiKey::DeleteGroups as i16), |call, frame| {
+            Some([&call.forward_frame(&frame)?[..], &[0]].concat().into())
+        })]);
+    let run = Run::of(&[&proxy.address, "--only", "group-recreated-topic"]);
+    assert!(run.output.contains("it has leftover bytes (1)") && run.status == Some(1), "{run:#?}");
+}
