@@ -142,8 +142,7 @@ impl<T> CombinedWrite<T> {
     ///
     /// Each is [`LogError::NotLeader`] in the cases of
     /// [`PendingWrite::written`](super::PendingWrite::written), and if there is not one offset for
-    /// [each record](Self::record_count). The log that began the write then needs recovery. Unless the
-    /// leader has changed, respond with `REQUEST_TIMED_OUT`.
+    /// [each record](Self::record_count). The log that began the write then needs recovery.
     #[must_use = "the requests wait for their results"]
     pub fn written(
         self,
@@ -198,11 +197,6 @@ impl<T> CombinedWrite<T> {
     #[cfg(feature = "wire")]
     pub(crate) fn is_pending_in(&self, log: &PartitionLog) -> bool {
         self.claim.is_held_in(log)
-    }
-
-    #[cfg(feature = "wire")]
-    pub(crate) fn has_outlasted_epoch(&self, log: &PartitionLog) -> bool {
-        self.claim.has_outlasted_epoch(log)
     }
 }
 

@@ -92,8 +92,8 @@ impl PendingWrite {
     /// # Errors
     /// [`LogError::NotLeader`], if the log was replaced or its leader epoch has ended, or if the
     /// offset is below the log end offset. The log that began the write then needs recovery. Clients
-    /// take that error for "not stored", so unless the leader has changed, respond to a `Produce` with
-    /// `REQUEST_TIMED_OUT`.
+    /// take this error for "not stored", and franz-go 1.22.0 can then lose a record. So replace a log
+    /// during its write only at a change of the leader.
     pub fn written(
         self,
         log: &mut PartitionLog,
@@ -123,11 +123,6 @@ impl PendingWrite {
         }
         log.refused(self.batch.header(), NOT_STORED, self.began)
     }
-
-    #[cfg(feature = "wire")]
-    pub(crate) fn has_outlasted_epoch(&self, log: &PartitionLog) -> bool {
-        self.claim.has_outlasted_epoch(log)
-    }
 }
 
 /// Keeps a log from taking other appends during a write. If it is dropped before the log has the
@@ -152,12 +147,6 @@ impl WriteClaim {
 
     pub(super) fn is_held_in(&self, log: &PartitionLog) -> bool {
         matches!(&log.writes, Writes::Pending(it) if it.as_ptr() == Arc::as_ptr(&self.token))
-    }
-
-    /// Whether `log` has begun this write, and has changed its leader epoch since.
-    #[cfg(feature = "wire")]
-    pub(super) fn has_outlasted_epoch(&self, log: &PartitionLog) -> bool {
-        self.is_held_in(log) && !self.epoch.is_current(log)
     }
 
     /// Ends a write that has stored nothing. Returns false if it is not this log's.

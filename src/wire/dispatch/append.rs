@@ -192,8 +192,6 @@ enum Progress {
     Writing(Box<PendingWrite>),
     /// A `CombinedAppend` has the result.
     Combined,
-    /// The storage has the batch, but the log could not take it.
-    Lost,
     Unverified(Admission),
 }
 
@@ -261,24 +259,15 @@ impl PreparedAppend {
     }
 
     /// Reports where the batch of [`begin_write`](Self::begin_write) is stored, as
-    /// [`PendingWrite::written`]. Returns what [`append`](Self::append) does. If that call fails, the
-    /// partition gets `REQUEST_TIMED_OUT`, or `NOT_LEADER_OR_FOLLOWER` if only its leader epoch has
-    /// ended. O(1).
+    /// [`PendingWrite::written`]. Returns what [`append`](Self::append) does. O(1).
     pub fn written(
         &mut self,
         log: &mut PartitionLog,
         base_offset: i64,
         now: Timestamp,
     ) -> Option<Appended> {
-        let write = self.take_write()?;
-        let has_epoch_ended = write.has_outlasted_epoch(log);
-        self.progress = Some(match write.written(log, base_offset, now) {
-            Ok(appended) => Ok(Progress::Appended(appended)),
-            // After a timeout, clients would not look for the new leader.
-            Err(error) if has_epoch_ended => Err(error.into()),
-            // Clients would take the log's error for "not stored".
-            Err(_) => Ok(Progress::Lost),
-        });
+        let written = self.take_write()?.written(log, base_offset, now);
+        self.progress = Some(written.map(Progress::Appended).map_err(Into::into));
         self.appended().cloned()
     }
 
@@ -471,7 +460,7 @@ impl PreparedAppend {
                 call.verification = Some(Box::new(Verification { batch, ended: None }));
                 AppendResult::Unverified(Box::new((call, admission)))
             }
-            Some(Ok(Progress::Writing(_) | Progress::Combined | Progress::Lost)) => {
+            Some(Ok(Progress::Writing(_) | Progress::Combined)) => {
                 return Reply(ReplyKind::LogLost);
             }
             Some(Err(mut rejection)) => {

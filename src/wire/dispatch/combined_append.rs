@@ -100,8 +100,7 @@ impl<T> CombinedAppend<T> {
     }
 
     /// Reports that the records are durable at `offsets`, as [`CombinedWrite::written`]. Returns the
-    /// remaining replies. Wake the partition's fetches afterwards. If the log cannot take these offsets,
-    /// the write ends as after [`abandon`](Self::abandon). O(appends).
+    /// remaining replies. Wake the partition's fetches afterwards. O(appends).
     #[must_use = "the requests wait for their replies"]
     pub fn written(
         self,
@@ -137,17 +136,8 @@ impl<T> CombinedAppend<T> {
         if !self.0.is_pending_in(log) {
             return self.abandon();
         }
-        let has_epoch_ended = self.0.has_outlasted_epoch(log);
         let results = report(self.0, log).into_iter();
-        // Clients would take the log's error for "not stored". But only that makes them look for a new
-        // leader.
-        let is_lost = log.needs_recovery() && !has_epoch_ended;
-        let replies = results.map(|((request, append), result)| {
-            let reply =
-                if is_lost { Reply(ReplyKind::LogLost) } else { append.finish_with(result, log) };
-            (request, reply)
-        });
-        replies.collect()
+        results.map(|((request, append), it)| (request, append.finish_with(it, log))).collect()
     }
 }
 

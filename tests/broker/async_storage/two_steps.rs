@@ -161,7 +161,7 @@ fn a_write_fails_at_a_wrong_offset_or_in_another_log() {
         let mut replica = Replica::new(ORDERS);
         assert_eq!(produce(&mut replica, 0, 500), Ok(500));
         assert_logs(&["ERROR the storage assigned a wrong offset"], || {
-            assert_eq!(produce(&mut replica, 1, base_offset), Err(ErrorCode::RequestTimedOut));
+            assert_eq!(produce(&mut replica, 1, base_offset), Err(NotLeaderOrFollower));
         });
         assert_eq!((replica.log.needs_recovery(), replica.log.end_offset()), (true, 501));
     }
@@ -170,7 +170,7 @@ fn a_write_fails_at_a_wrong_offset_or_in_another_log() {
     assert!(append.begin_write(&mut replica.log, NOW).is_some());
     replica.fail_over(i64::MAX, 0);
     assert_eq!(append.written(&mut replica.log, 500, NOW), None);
-    assert_eq!(respond(request, append, &replica.log), Err(ErrorCode::RequestTimedOut));
+    assert_eq!(respond(request, append, &replica.log), Err(NotLeaderOrFollower));
 
     assert!(begin(0).1.begin_write(Host::new(1).log(ORDERS), NOW).is_none());
 }

@@ -5,9 +5,7 @@ use super::{Disk, Log as _};
 use crate::host::TODAY;
 use kafka_coordination::broker::{LogValidator, OwnedBatch, PartitionLog, WriteQueue};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
-use kafka_coordination::producer::{
-    BatchHeader, FirstSequence, ProducerConfig, RecordBatch, encode_records,
-};
+use kafka_coordination::producer::{FirstSequence, ProducerConfig, RecordBatch};
 use kafka_coordination::wire::dispatch::{
     Call, CombinedAppend, Context, PreparedAppend, ProduceOrder, ProduceOutcome, Reply,
 };
@@ -28,15 +26,11 @@ enum Writes {
     Queued,
 }
 
-/// What happens to a log during a write that is stored. Returns the offset that the storage reports.
-type Meanwhile = fn(&mut PartitionLog) -> i64;
-
 #[derive(Default)]
 struct Partition {
     /// `None` until it is loaded, and on a follower.
     log: Option<PartitionLog>,
     queue: Option<WriteQueue>,
-    meanwhile: Option<Meanwhile>,
 }
 
 pub(super) struct LayerHost {
@@ -71,13 +65,10 @@ impl Partition {
 
     fn append(&mut self, mut append: PreparedAppend, disk: &mut Disk, writes: Writes) -> Reply {
         let log = self.log.as_mut().unwrap();
-        let meanwhile = self.meanwhile.unwrap_or(|log| log.end_offset());
+        let start = log.end_offset();
         match writes {
             Writes::Pending => match append.begin_write(log, TODAY).map(|it| store(disk, it)) {
-                Some(WriteOutcome::Stored) => {
-                    let start = meanwhile(log);
-                    append.written(log, start, TODAY);
-                }
+                Some(WriteOutcome::Stored) => _ = append.written(log, start, TODAY),
                 Some(WriteOutcome::NotStored) => append.refused(log),
                 Some(WriteOutcome::Unknown) | None => {}
             },
@@ -86,9 +77,7 @@ impl Partition {
                 if let Some(write) = write {
                     replies = match store(disk, &write.batches()[0]) {
                         WriteOutcome::Stored => {
-                            let start = meanwhile(log);
-                            let end = start + write.record_count();
-                            write.written(log, start..end, TODAY)
+                            write.written(log, start..disk.offsets().end, TODAY)
                         }
                         WriteOutcome::NotStored => write.refused(log),
                         WriteOutcome::Unknown => write.abandon(),
@@ -202,33 +191,4 @@ impl Host for LayerHost {
         let partitions = response.responses.iter().flat_map(|it| &it.partition_responses);
         Some(partitions.map(|it| ErrorCode::from_code(it.error_code).unwrap()).collect())
     }
-}
-
-#[test]
-fn a_stored_batch_that_its_log_cannot_take_times_out_unless_the_leader_has_changed() {
-    let wrong_offset: Meanwhile = |_| -1;
-    let replace: Meanwhile = |log| {
-        *log = PartitionLog::new(log.partition().clone(), ProducerConfig::recommended());
-        log.set_leader_epoch(Some(0));
-        0
-    };
-    let resign: Meanwhile = |log| {
-        log.set_leader_epoch(None);
-        0
-    };
-    let header = BatchHeader::new(TODAY);
-    let header = BatchHeader { producer_id: 7, producer_epoch: 0, base_sequence: 0, ..header };
-    let batch = encode_records(header, [(&b"key"[..], None)]).unwrap();
-    let errors = [Writes::Pending, Writes::Combined].map(|writes| {
-        [wrong_offset, replace, resign].map(|meanwhile| {
-            let mut host = LayerHost { writes, ..LayerHost::new(0) };
-            host.partitions[0].get_or_insert_default().meanwhile = Some(meanwhile);
-            let disks: &mut [Disk; TOPICS] = &mut Default::default();
-            let errors = host.produce(vec![(0, batch.clone())], disks).unwrap();
-            assert_eq!(disks[0].batches.len(), 1);
-            errors[0]
-        })
-    });
-    let timed_out = ErrorCode::RequestTimedOut;
-    assert_eq!(errors, [[timed_out, timed_out, ErrorCode::NotLeaderOrFollower]; 2]);
 }
