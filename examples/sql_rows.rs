@@ -82,7 +82,7 @@ impl From<BatchRejection> for Failure {
 }
 
 impl From<rusqlite::Error> for Failure {
-    /// Whether the batch is stored or not, the client then sends all its batches again, in order.
+    /// The client then sends all its batches again, in order.
     fn from(error: rusqlite::Error) -> Self {
         Self::CloseConnection { reason: error.to_string() }
     }
@@ -113,7 +113,12 @@ fn produce(
         Err(Failure::Respond(code)) => return Err(batch.reject(code).into()),
         result => result?,
     };
-    transaction.commit()?;
+    if let Err(error) = transaction.commit() {
+        // From this code clients learn that the batch may be stored. Since `batch` is dropped, the
+        // next one with a producer id closes the connection.
+        eprintln!("the outcome of a commit is unknown: {error}");
+        return Err(Failure::Respond(ErrorCode::RequestTimedOut));
+    }
     batch.mark_stored_after_judge();
     Ok(stored)
 }
@@ -503,6 +508,24 @@ mod tests {
         let closed = Failure::CloseConnection { reason: "full".into() };
         assert_eq!(send(&mut database, 0, 0), Err(closed));
         database.execute("DROP TRIGGER disk", []).unwrap();
+        assert_eq!(send(&mut database, 0, 0), Ok(Stored::New { base_offset: 0 }));
+    }
+
+    #[test]
+    fn a_failed_commit_times_out_and_no_batch_overtakes_it() {
+        let (mut database, client) = (database(), ProducerConnection::new());
+        let fail_at_commit = "
+            PRAGMA foreign_keys = ON;
+            CREATE TABLE orphan (log BIGINT REFERENCES log DEFERRABLE INITIALLY DEFERRED);
+            CREATE TRIGGER disk AFTER INSERT ON batch BEGIN INSERT INTO orphan VALUES (-1); END;
+        ";
+        database.execute_batch(fail_at_commit).unwrap();
+        let batch = |sequence| client_batch(PRODUCER, 0, sequence).unwrap();
+        let first = produce(&mut database, &client, LOG, batch(0), NOW);
+        assert_eq!(first, Err(Failure::Respond(ErrorCode::RequestTimedOut)));
+        database.execute("DROP TRIGGER disk", []).unwrap();
+        let next = produce(&mut database, &client, LOG, batch(10), NOW);
+        assert!(matches!(next, Err(Failure::CloseConnection { .. })), "{next:?}");
         assert_eq!(send(&mut database, 0, 0), Ok(Stored::New { base_offset: 0 }));
     }
 
