@@ -81,7 +81,7 @@
 //! | [`fetch`] | which partitions a fetch reads and which its response includes; fetch sessions and their eviction; the client side of a session | [`FetchCache`](fetch::FetchCache) |
 //! | [`producer`] | whether a batch is new, a duplicate or invalid; open transactions, the last stable offset, producer expiration, snapshots | [`PartitionProducers`](producer::PartitionProducers), or with transactions [`PartitionLog`](broker::PartitionLog). Lower level: [`ProducerStates`](producer::ProducerStates) |
 //! | [`log`] | when a segment rolls; its offset and time indexes; what retention deletes and compaction keeps | [`Segment`](log::Segment), [`CleaningPlan`](log::CleaningPlan) |
-//! | [`kraft`] | the voters, the leader and the high watermark of the metadata quorum | [`Replica`](kraft::Replica) |
+//! | [`kraft`] | the voters, the leader and the high watermark of the metadata quorum | The package `kafka-coordination-quorum`. Without its files and TCP: [`Replica`](kraft::Replica) |
 //! | [`group`] | the members of classic, consumer, streams and share groups, their assignments and committed offsets, and when a metadata change rebalances a group | [`StoredGroups`], or with transactions [`GroupShard`](broker::GroupShard). Lower level: [`GroupCoordinator`](group::GroupCoordinator) |
 //! | [`topology`] | the stored topology epoch of a streams group, despite crashes and concurrent requests | [`TopologyManager`](topology::TopologyManager) |
 //! | [`transaction`] | which transaction a producer is in, how it ends, and which partitions still need its marker | [`TransactionShard`](broker::TransactionShard). Lower level: [`TransactionCoordinator`](transaction::TransactionCoordinator) |

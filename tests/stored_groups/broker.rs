@@ -50,7 +50,7 @@ pub(crate) struct Machine {
     pub(crate) groups: SimulatedDisk,
     pub(crate) topics: SimulatedDisk,
     pub(crate) coverage: Coverage,
-    /// Whether the next process is the released example.
+    /// Whether the next process writes a table without the marker row.
     pub(crate) is_released: bool,
     possible_rows: Rc<RefCell<Vec<Rows>>>,
     mistake: Option<Mistake>,

@@ -2,7 +2,7 @@
 //!
 //! No partition ever has two owners, and no load lacks an acknowledged commit or topic. When the
 //! faults of a round end, each partition gets an owner, and each owner can commit. Some
-//! runs begin with the released example, and upgrade to the current one.
+//! runs begin with a table without the marker row, and then upgrade.
 
 use crate::broker::{Broker, Machine, Mistake};
 use crate::choices::Choices;
