@@ -156,6 +156,10 @@ impl Calls {
         pending
     }
 
+    pub(crate) fn is_awaited(&self, goal: Goal) -> bool {
+        self.waits.values().any(|wait| wait.goal == goal && !wait.promise.is_abandoned())
+    }
+
     /// Replaces the text for the timeout of a call. Returns whether that call is still open.
     pub(crate) fn explain(&mut self, key: Key, obstacle: String) -> bool {
         self.waits.get_mut(&key).map(|wait| wait.obstacle = obstacle).is_some()

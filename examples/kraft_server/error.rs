@@ -78,6 +78,7 @@ impl std::error::Error for Error {
 #[non_exhaustive]
 pub enum ProposeError {
     /// No node will ever apply the command: it was never sent, or was rejected at each attempt.
+    /// A retry on this node can succeed after [`ErrorKind::Busy`] and [`ErrorKind::TimedOut`].
     NotApplied(Error),
     /// The command may be applied, now or later. If you propose it again, it can be applied twice.
     Unknown(Error),

@@ -476,7 +476,7 @@ impl<D: Disk, R: Random, S: StateMachine> Host<D, R, S> {
 }
 
 /// A replica starts without its high watermark, so it would delete the records that the leader lacks.
-fn check_not_diverged(disk: &impl Disk) -> Result<()> {
+pub(crate) fn check_not_diverged(disk: &impl Disk) -> Result<()> {
     if disk.is_diverged()? { Err(Error::new(ErrorKind::Diverged, DIVERGED).into()) } else { Ok(()) }
 }
 

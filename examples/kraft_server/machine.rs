@@ -42,6 +42,7 @@ pub trait StateMachine {
     /// This is the first call after each start, and comes again if the node has fallen far behind.
     /// If there is no snapshot yet, `end_offset` is 0 and there are no records. A persistent store
     /// must drop what it has even then, since the node applies all commands from `end_offset` on.
+    /// Your server may be reading during a later call, so replace the state in one step.
     ///
     /// # Errors
     /// If a record cannot be read, or the state cannot be replaced. The node also stops if this

@@ -5,7 +5,7 @@ use super::calls::{Goal, Shared, WARNING_INTERVAL, warn_of_stuck_node};
 use super::client::{Change, Client};
 use super::error::{Error, ErrorKind, ProposeError};
 use super::files::FileDisk;
-use super::host::{Host, Identity, Result, dynamic_voter, identity};
+use super::host::{Host, Identity, Result, check_not_diverged, dynamic_voter, identity};
 use super::listen::{Listeners, accept};
 use super::lookup::{Resolver, look_up};
 use super::machine::{StateMachine, catch_panic};
@@ -16,6 +16,7 @@ use super::setup::{Config, new_random, open};
 use kafka_coordination::SystemClock;
 use kafka_coordination::kraft::format::{Address, DynamicVoter};
 use std::net::TcpListener;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::time::{Duration, Instant};
@@ -31,7 +32,8 @@ const STACK_BYTES: usize = 8 << 20;
 /// No call blocks, apart from [`start`](Self::start). Each begins at once, and returns a [`Pending`].
 ///
 /// Dropping the last clone begins a shutdown, and does not wait for it. So call
-/// [`shut_down`](Self::shut_down) before you exit, or use the directory again.
+/// [`shut_down`](Self::shut_down) before you exit, or use the directory again. A clone inside the
+/// state machine is never the last, and keeps the node running until that call.
 #[derive(Clone)]
 pub struct Node(Arc<Handle>);
 
@@ -56,8 +58,6 @@ pub struct Status {
     pub voters: Vec<DynamicVoter>,
     /// The state machine has all commands below this offset.
     pub end_offset: i64,
-    /// Whether the node has [caught up](Node::caught_up) since its start.
-    pub is_caught_up: bool,
     /// Whether the node has stopped. [`Node::stopped`] says why.
     pub is_stopped: bool,
 }
@@ -71,7 +71,17 @@ impl Node {
     /// If the config is invalid, the directory is not formatted, damaged or in use, the port is in
     /// use, or the state machine fails. `state` is dropped then.
     pub fn start(config: Config, state: impl StateMachine + Send + 'static) -> Result<Self, Error> {
-        Self::start_with(config, || state)
+        let node = Self::start_with(config, || state)?;
+        let Status { local, voters, .. } = node.status();
+        // An only voter asks no other node, so it would never learn of a second quorum.
+        if node.0.nodes.len() > 1 && matches!(&voters[..], [it] if it.node_id() == local.node_id())
+        {
+            tracing::warn!(
+                "this node is the only voter, but `nodes` lists several. Add the others as voters. \
+                 If they had a `bootstrap` of their own, each is a quorum with a log of its own"
+            );
+        }
+        Ok(node)
     }
 
     /// The node's thread makes the state, which therefore need not be `Send`.
@@ -130,8 +140,9 @@ impl Node {
         pending
     }
 
-    /// Waits until the state machine has all commands that were committed when this node first
-    /// reached a leader after its start. That needs a quorum, and then stays true.
+    /// Waits until the state machine has all commands that a leader had committed when this node
+    /// first reached it after its start. That needs a quorum, and then stays true until the node
+    /// stops. With a `timeout` of zero, it is a probe of whether the node is ready.
     ///
     /// It promises no current read, since the state lags behind the leader's again. For a read that
     /// sees each acknowledged command, [`propose`](Self::propose) a command that changes nothing.
@@ -151,7 +162,6 @@ impl Node {
             // Only a node of Kafka's can lack the address or the directory id.
             voters: calls.progress.voters.iter().flat_map(dynamic_voter).collect(),
             end_offset: calls.progress.end_offset,
-            is_caught_up: calls.progress.is_caught_up,
             is_stopped: calls.end.is_some(),
         })
     }
@@ -213,13 +223,13 @@ impl Node {
     /// After `Ok`, the port and the directory are free and the state machine is dropped, also
     /// without a quorum. Threads that still wait for a peer or a name server end later by themselves.
     ///
-    /// After [`ErrorKind::TimedOut`], the node still has its directory. Its disk or its state machine
-    /// hangs, or it cannot store the file `diverged`. Any other error is that of
-    /// [`stopped`](Self::stopped).
+    /// After [`ErrorKind::TimedOut`], the node still has its directory, and goes on stopping.
+    /// `timeout` was too short, its disk or its state machine hangs, or it cannot store the file
+    /// `diverged`. Any other error is that of [`stopped`](Self::stopped).
     pub fn shut_down(&self, timeout: Duration) -> Pending<Result<(), Error>> {
-        let obstacle = "the node has not stopped in time, and keeps its directory locked. Its disk \
-            or its state machine hangs, or it cannot store the file `diverged`: read its log before \
-            you restart it";
+        let obstacle = "the node has not stopped in time, and keeps its directory locked. The time \
+            limit is too short, its disk or its state machine hangs, or it cannot store the file \
+            `diverged`: read its log before you restart it";
         self.0.begin_shutdown(timeout);
         self.wait_for_end(timeout, obstacle)
     }
@@ -286,18 +296,29 @@ fn run<S: StateMachine>(
         let mut running = running;
         running.server.run(&running.inbox)
     });
+    // A host that only reads its state would otherwise never learn why that stands still.
+    if let Err(error) = &result
+        && !shared.with(|calls| calls.is_awaited(Goal::Stopped))
+    {
+        // A subscriber that cannot write may panic, and the open calls still need their results.
+        let _is_lost = catch_unwind(AssertUnwindSafe(|| {
+            tracing::error!(%error, "the node has stopped");
+        }));
+    }
     shared.with(|calls| calls.report_end(result.map_err(Error::from_boxed)));
 }
 
 fn start<S: StateMachine>(config: &Config, state: S) -> Result<(Running<S>, Handle)> {
     let (settings, nodes) = config.validate()?;
     let (disk, clock) = (open(&config.directory)?, SystemClock::new());
-    let host = Host::start(settings, &nodes, state, disk, new_random(), &clock)?;
-    let identity = identity(&host.disk)?;
+    check_not_diverged(&disk)?;
+    let identity = identity(&disk)?;
     let node = &identity.node;
+    // This comes first, since the start of the host takes a persistent store back to its snapshot.
     let bound = bind_each((node.host(), node.port()), TcpListener::bind, TcpListener::local_addr);
     let bound = bound.map_err(|error| format!("{node} cannot listen: {error}"))?;
     let listeners = bound.into_iter().map(|(_, listener)| listener).collect();
+    let host = Host::start(settings, &nodes, state, disk, new_random(), &clock)?;
 
     let (events, inbox) = mpsc::sync_channel(MAX_EVENTS);
     let server = Server::new(host, clock, events.clone(), Resolver::new(Box::new(look_up)));

@@ -31,8 +31,9 @@ pub(crate) const MAX_EVENTS: usize = 500;
 const SHUTDOWN_TURN: Duration = Duration::from_millis(10);
 
 pub(crate) const NO_LEADER: &str = "this node knows no leader: check that a majority of the voters \
-    runs, that the first voters had `bootstrap` with what `format` printed, that all have one cluster \
-    id, and that no link is too slow to carry a batch in two seconds";
+    runs, that its list of nodes has one of them, that the first voters had `bootstrap` with what \
+    `format` printed, that all have one cluster id and differ in their node ids, and that no link is \
+    too slow to carry a batch in two seconds";
 
 pub(crate) enum Event {
     /// The frame of a request, and where to send that of its response.

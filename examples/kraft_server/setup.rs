@@ -110,6 +110,7 @@ pub fn format(
 
 /// Makes a formatted directory one of the first voters of a new quorum. Call it once on each of
 /// them, with the same `voters`, before its first start. A node that joins later needs no such call.
+/// Until that start, a further call replaces the voters.
 ///
 /// # Errors
 /// [`ErrorKind::InvalidInput`] if `voters` lacks this node or has an id twice,

@@ -71,6 +71,28 @@ fn mistakes_of_the_setup_fail_and_change_nothing() -> Result {
 }
 
 #[test]
+fn a_start_on_a_port_in_use_leaves_the_store_and_the_directory_alone() -> Result {
+    let cluster = Cluster::new(1, 1)?;
+    let _busy_port = TcpListener::bind(&cluster.addresses[0])?;
+    let store = Log::default();
+    store.0.lock().unwrap().push("kept".into());
+    let error = Node::start(cluster.config(0), store.clone()).unwrap_err();
+    assert!(error.to_string().contains("cannot listen"), "{error}");
+    assert_eq!(store.commands(), ["kept"]);
+    // This fails once the node has run.
+    Ok(bootstrap(cluster.directory(0), &cluster.nodes)?)
+}
+
+#[test]
+fn a_node_whose_list_has_no_voter_names_that_cause() -> Result {
+    let cluster = Cluster::new(1, 0)?;
+    let (node, _) = cluster.start(0)?;
+    let error = node.caught_up(SHORT).wait().unwrap_err();
+    assert!(error.to_string().contains("list of nodes"), "{error}");
+    shut_down(&[node])
+}
+
+#[test]
 fn a_shutdown_without_a_quorum_frees_the_port_the_directory_and_the_state() -> Result {
     let cluster = Cluster::new(2, 2)?;
     let (node, log) = cluster.start(0)?;
@@ -145,7 +167,10 @@ fn time_limits_hold_while_the_state_machine_hangs() -> Result {
     assert_eq!(not_applied(node.propose("queued", SHORT).wait()), ErrorKind::TimedOut);
     let change = node.remove_voter(&cluster.nodes[0], SHORT).wait();
     assert_eq!(change.unwrap_err().kind(), ErrorKind::TimedOut);
-    assert_eq!(node.shut_down(SHORT).wait().unwrap_err().kind(), ErrorKind::TimedOut);
+    let error = node.shut_down(SHORT).wait().unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::TimedOut);
+    // A node in good health gives this error too, if it gets no time.
+    assert!(error.to_string().contains("time limit is too short"), "{error}");
     assert_eq!(unknown(taken.wait()), ErrorKind::TimedOut);
     assert_locked(&cluster, 0);
     assert!(!node.status().is_stopped);

@@ -16,6 +16,7 @@ mod faults;
 mod formats;
 mod guide;
 mod lifecycle;
+mod logs;
 mod proposals;
 mod server;
 mod state_machine;
