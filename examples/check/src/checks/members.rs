@@ -60,7 +60,8 @@ pub(super) const CHECKS: &[Check] = &[
             // If the first join arrived last, it would take the place of the second.
             context.until("heartbeats without a rebalance", || Ok(first.heartbeat().is_err()))?;
             second.disconnect();
-            second.join_or_wait(ARRIVAL).blamed()?;
+            // A failed join is repeated many times, and one slow failure must not pass for a wait.
+            second.join_or_wait(10 * ARRIVAL).blamed()?;
             ClassicMember::form_group(&mut [&mut first, &mut second]).blamed()
         },
     },
