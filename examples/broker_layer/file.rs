@@ -1,7 +1,7 @@
 //! A file whose writes are atomic, and durable when they return.
 //!
 //! Its header has the length and the checksum of the content. An append syncs its bytes first, and
-//! the header then. So whatever follows that length is a torn write that no client has heard of,
+//! the header then. So whatever follows that length is a torn write that was never acknowledged,
 //! and anything else that is wrong is damage. This assumes that the disk writes a sector atomically.
 
 use crate::Result;

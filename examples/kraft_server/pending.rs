@@ -9,7 +9,7 @@ use std::thread::{self, Thread};
 /// The result of a call that has begun. Await it on any runtime, or call [`wait`](Self::wait).
 ///
 /// **Dropping it does not cancel the call.** A proposal, for example, can still be applied.
-#[must_use = "the call goes on, but nobody learns whether it fails"]
+#[must_use = "the call goes on, but its result is lost"]
 pub struct Pending<T>(Arc<Mutex<Slot<T>>>);
 
 /// The other end of a [`Pending`].

@@ -191,7 +191,7 @@ impl GroupShard {
     /// });
     /// log.advance_high_watermark(1);
     ///
-    /// // A topic was deleted, and the shard was lost before it heard of that.
+    /// // A topic was deleted, and the shard was lost before that was reported.
     /// for (deleted, tombstones) in [(TopicId::from_u128(2), 0), (topic_id, 1)] {
     ///     let mut shard = GroupShard::new(GroupConfig::default(), 0);
     ///     shard.replay(&RecordBatch::read(&stored)?, &mut |_, _| None)?;

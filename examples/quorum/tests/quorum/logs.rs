@@ -29,9 +29,9 @@ fn a_failure_that_nobody_awaits_and_a_lone_voter_are_logged() -> Result {
     }
 
     let hook =
-        |name: &str, _| if name == "apply" { Err("nobody awaits this".into()) } else { Ok(()) };
+        |name: &str, _| if name == "apply" { Err("this is not awaited".into()) } else { Ok(()) };
     let node = Node::start(cluster.config(0), Hooked(Log::default(), hook))?;
     assert_eq!(unknown(node.propose("a", WAIT).wait()), ErrorKind::Stopped);
-    assert!(fs::read_to_string(path)?.contains("nobody awaits this"));
+    assert!(fs::read_to_string(path)?.contains("this is not awaited"));
     Ok(())
 }
