@@ -63,10 +63,14 @@ pub(crate) use {
 
 /// When a warning that clients can cause thousands of times a second was last logged. `MS` is the
 /// least time between two of them.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WarningInterval<const MS: i64 = 10_000>(Option<Monotonic>);
 
 impl<const MS: i64> WarningInterval<MS> {
+    pub(crate) const fn new() -> Self {
+        Self(None)
+    }
+
     /// Whether to log the warning now. If so, the next interval begins.
     pub(crate) fn is_due(&mut self, now: Monotonic) -> bool {
         let is_due = self.0.is_none_or(|last| now.millis_since(last) >= MS);
