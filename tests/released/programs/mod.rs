@@ -12,8 +12,12 @@ mod fetches;
 pub(crate) mod host;
 mod hosts;
 mod linked_producer;
+// The package needs Unix.
+#[cfg(unix)]
+mod linked_quorum;
 mod own_image;
 mod producer;
+mod producer_gauges;
 mod quorum;
 mod sql_rows;
 mod standalone;
