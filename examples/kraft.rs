@@ -12,20 +12,20 @@
     reason = "a program, which has the standard library"
 )]
 
-#[path = "kraft_server/adapter.rs"]
+#[path = "../crates/quorum/src/adapter.rs"]
 mod adapter;
 #[allow(dead_code, unreachable_pub, reason = "a part of the package `kafka-coordination-quorum`")]
-#[path = "kraft_server/error.rs"]
+#[path = "../crates/quorum/src/error.rs"]
 pub(crate) mod error;
 #[allow(dead_code, reason = "a node on sockets needs more than the simulation")]
-#[path = "kraft_server/host.rs"]
+#[path = "../crates/quorum/src/host.rs"]
 pub(crate) mod host;
 #[allow(unreachable_pub, reason = "a part of the package `kafka-coordination-quorum`")]
-#[path = "kraft_server/machine.rs"]
+#[path = "../crates/quorum/src/machine.rs"]
 pub(crate) mod machine;
 #[path = "kraft/simulation.rs"]
 pub(crate) mod simulation;
-#[path = "kraft_server/state_machine.rs"]
+#[path = "../crates/quorum/src/state_machine.rs"]
 pub(crate) mod state_machine;
 
 fn main() -> host::Result<()> {

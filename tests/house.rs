@@ -280,23 +280,10 @@ fn code_to_copy_imports_kafka_protocol_through_wire() {
     for (path, contents) in source_files() {
         assert_eq!(doc_comment_lines(&contents).find(is_direct), None, "src/{}", path.display());
     }
-    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("examples")).unwrap() {
-        let example = entry.unwrap().path();
-        let files = if example.extension().is_some_and(|extension| extension == "rs") {
-            vec![(example.clone(), fs::read_to_string(&example).unwrap())]
-        } else if !example.is_dir() || example.join("Cargo.toml").exists() {
-            // A package names the version in its own manifest.
-            continue;
-        } else {
-            rust_files(&example)
-        };
-        for (path, contents) in files {
-            assert_eq!(
-                numbered_lines(&contents).find(is_direct),
-                None,
-                "{}",
-                example.join(path).display()
-            );
+    for folder in ["examples", "crates/quorum/src"] {
+        for (path, contents) in rust_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)) {
+            let found = numbered_lines(&contents).find(is_direct);
+            assert_eq!(found, None, "{folder}/{}", path.display());
         }
     }
 }
@@ -325,14 +312,14 @@ fn the_guides_show_the_code_that_the_tests_run() {
         assert_eq!(BTreeSet::from_iter(blocks(&format!("modules/{module}"))), hosts, "{module}");
     }
     // These guides show parts of an example, with less indentation.
-    let folder = |example: &str| -> Vec<String> {
-        rust_files(&root.join("examples").join(example)).into_iter().map(|it| it.1).collect()
+    let folder = |path: &str| -> Vec<String> {
+        rust_files(&root.join(path)).into_iter().map(|it| it.1).collect()
     };
     for (guide, files) in [
-        ("broker-layer", folder("broker_layer")),
-        ("modules/group", folder("stored_groups")),
-        ("modules/kraft", folder("quorum/tests")),
-        ("modules/kraft-host", folder("kraft_server")),
+        ("broker-layer", folder("examples/broker_layer")),
+        ("modules/group", folder("examples/stored_groups")),
+        ("modules/kraft", folder("crates/quorum/tests")),
+        ("modules/kraft-host", folder("crates/quorum/src")),
         ("shared-storage", vec![include_str!("../examples/sql_rows.rs").into()]),
     ] {
         let blocks = blocks(guide);

@@ -28,8 +28,8 @@
 //! | It holds one lock while it syncs, twice for each batch. | `broker::WriteQueue` |
 //! | All records stay, and are also in memory. Each start writes them again. The files are no promised format. | the module `log` |
 //! | Only `CreateTopics` creates topics, at broker 0. They have no configs, never grow, and cannot be deleted. | `wire::dispatch::TopicAdmin` |
-//! | It also decompresses and matches patterns under its lock, so one client can stall all others. It takes 400 connections, including those of other brokers. | `examples/broker` |
-//! | It has no TLS, logins, ACLs or quotas, so it listens only on the loopback address. | `examples/broker` |
+//! | It also decompresses and matches patterns under its lock, so one client can stall all others. It takes 400 connections, including those of other brokers. | `crates/broker` |
+//! | It has no TLS, logins, ACLs or quotas, so it listens only on the loopback address. | `crates/broker` |
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 

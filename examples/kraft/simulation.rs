@@ -83,7 +83,7 @@ pub(crate) enum Input {
     RemoveVoter(RequestId, ReplicaKey),
 }
 
-/// Messages are values here. Between processes they are bytes, as in `kraft_server/server.rs`.
+/// Messages are values here. Between processes they are bytes, as in `crates/quorum/src/server.rs`.
 fn handle(
     host: &mut Host<MemoryDisk, SeededRandom, StateMachine>,
     input: Input,

@@ -3,7 +3,7 @@
 //!
 //! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest takes
 //! from the crate only its error codes, and its reader of batches. For a complete broker on an object
-//! store, see `examples/diskless`, which is a host of `wire::standalone`.
+//! store, see `crates/diskless`, which is a host of `wire::standalone`.
 //!
 //! Run one broker for each directory: two would fail each other's producers. It never calls `expire`,
 //! so a partition that gets no more batches keeps its producers. It does not decompress, so it refuses

@@ -2,17 +2,17 @@
 //! subjects of certificates, and SASL messages. Accepted input survives a round trip.
 #![no_main]
 
-#[path = "../../examples/broker/tests/security/parsers/checks.rs"]
+#[path = "../../crates/broker/src/tests/security/parsers/checks.rs"]
 mod checks;
-#[path = "../../examples/broker/net/sasl/jaas.rs"]
+#[path = "../../crates/broker/src/net/sasl/jaas.rs"]
 mod jaas;
-#[path = "../../examples/broker/net/tls/mapper.rs"]
+#[path = "../../crates/broker/src/net/tls/mapper.rs"]
 mod mapper;
-#[path = "../../examples/broker/net/sasl/messages.rs"]
+#[path = "../../crates/broker/src/net/sasl/messages.rs"]
 mod messages;
-#[path = "../../examples/broker/config/properties.rs"]
+#[path = "../../crates/broker/src/config/properties.rs"]
 mod properties;
-#[path = "../../examples/broker/net/tls/subject.rs"]
+#[path = "../../crates/broker/src/net/tls/subject.rs"]
 mod subject;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| checks::check(bytes));

@@ -16,7 +16,7 @@ use crate::transaction::{TransactionEnv, TransactionOutput, TransactionResponse}
 /// [`TransactionShard`], or with the feature `share` a `ShareShard`. The trait is sealed.
 ///
 /// `examples/broker_layer/shards.rs` drives a shard of groups and one of transactions, without I/O.
-/// `examples/broker/coordinator/runtime.rs` has one asynchronous event loop for all types, with a
+/// `crates/broker/src/coordinator/runtime.rs` has one asynchronous event loop for all types, with a
 /// task for each partition.
 ///
 /// # Mistakes in a load

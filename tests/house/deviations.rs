@@ -143,7 +143,7 @@ fn pages() -> String {
 fn test_functions() -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for (_, contents) in
-        ["src", "tests", "examples"].iter().flat_map(|it| rust_files(&root().join(it)))
+        ["src", "tests", "examples", "crates"].iter().flat_map(|it| rust_files(&root().join(it)))
     {
         for after in contents.split("#[test]\n").skip(1) {
             let function = after.lines().find(|line| line.trim_start().starts_with("fn "));

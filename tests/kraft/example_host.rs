@@ -1,54 +1,54 @@
-//! The host of `examples/kraft_server`, through power failures at any step of its disk, failed syncs,
+//! The host of `crates/quorum/src`, through power failures at any step of its disk, failed syncs,
 //! partitions, delays, lost records and changes of the voters. `STORAGE_SEEDS` is the number of runs,
 //! and `STORAGE_SEED` replays one. `tests/controllers` runs the whole program, and
-//! `examples/quorum/tests` the package that has the same files.
+//! `crates/quorum/tests` the package that has the same files.
 
 #[cfg(feature = "wire")]
-#[path = "../../examples/kraft_server/bind.rs"]
+#[path = "../../crates/quorum/src/bind.rs"]
 mod bind;
 #[cfg(feature = "wire")]
 #[allow(dead_code, reason = "only the package uses all of it")]
-#[path = "../../examples/kraft_server/calls.rs"]
+#[path = "../../crates/quorum/src/calls.rs"]
 mod calls;
 #[cfg(feature = "wire")]
 #[allow(dead_code, reason = "only the program is a client")]
-#[path = "../../examples/kraft_server/client.rs"]
+#[path = "../../crates/quorum/src/client.rs"]
 mod client;
 #[cfg(feature = "wire")]
-#[path = "../../examples/kraft_server/connection.rs"]
+#[path = "../../crates/quorum/src/connection.rs"]
 mod connection;
 #[cfg(feature = "wire")]
-#[path = "../../examples/kraft_server/describe.rs"]
+#[path = "../../crates/quorum/src/describe.rs"]
 mod describe;
 #[allow(dead_code, reason = "only the program calls `main`")]
 #[path = "../../examples/kraft.rs"]
 mod example;
 // Only Unix can lock and sync a directory.
 #[cfg(all(feature = "std", unix))]
-#[path = "../../examples/kraft_server/files.rs"]
+#[path = "../../crates/quorum/src/files.rs"]
 mod files;
 #[cfg(feature = "wire")]
-#[path = "../../examples/kraft_server/forward.rs"]
+#[path = "../../crates/quorum/src/forward.rs"]
 mod forward;
 #[cfg(feature = "wire")]
-#[path = "../../examples/kraft_server/listen.rs"]
+#[path = "../../crates/quorum/src/listen.rs"]
 mod listen;
 #[cfg(feature = "wire")]
-#[path = "../../examples/kraft_server/lookup.rs"]
+#[path = "../../crates/quorum/src/lookup.rs"]
 mod lookup;
 #[cfg(feature = "wire")]
 #[allow(dead_code, unreachable_pub, reason = "only the package uses all of it")]
-#[path = "../../examples/kraft_server/pending.rs"]
+#[path = "../../crates/quorum/src/pending.rs"]
 mod pending;
 #[cfg(feature = "wire")]
-#[path = "../../examples/kraft_server/proposals.rs"]
+#[path = "../../crates/quorum/src/proposals.rs"]
 mod proposals;
 #[cfg(feature = "wire")]
-#[path = "../../examples/kraft_server/route.rs"]
+#[path = "../../crates/quorum/src/route.rs"]
 mod route;
 #[cfg(feature = "wire")]
 #[allow(dead_code, reason = "only the program calls `run`")]
-#[path = "../../examples/kraft_server/server.rs"]
+#[path = "../../crates/quorum/src/server.rs"]
 mod server;
 
 #[cfg(feature = "wire")]
@@ -515,8 +515,8 @@ fn the_records_of_the_bootstrap_checkpoint_are_not_applied() -> Result<()> {
 fn the_guide_prints_the_code_that_runs_here() {
     let unindented = |code: &str| code.lines().map(str::trim).collect::<Vec<_>>().join("\n");
     let example = unindented(concat!(
-        include_str!("../../examples/kraft_server/host.rs"),
-        include_str!("../../examples/kraft_server/server.rs"),
+        include_str!("../../crates/quorum/src/host.rs"),
+        include_str!("../../crates/quorum/src/server.rs"),
     ));
     let blocks = include_str!("../../docs/modules/kraft-host.md").split("```rust\n").skip(1);
     let blocks: Vec<_> = blocks.map(|rest| rest.split_once("```").unwrap().0).collect();

@@ -128,7 +128,7 @@ class Suite:
         for file in copy.rglob("*.rs"):
             file.write_text(re.sub(r"\bcrate::", f"crate::{program}_tests::", file.read_text()))
         # A test may include an example, or the page that prints it.
-        for folder in "docs", "examples":
+        for folder in "crates", "docs", "examples":
             (copy.parent / folder).symlink_to(ROOT / folder)
         # A test may also include a released program, or a file of another test program.
         for other in (ROOT / "tests").iterdir():

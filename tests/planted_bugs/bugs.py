@@ -27,9 +27,9 @@ def swap(name: str, file: str, expression: str, wrong: str, after: str = "") -> 
     return Bug(name, file, expression, new, after)
 
 
-LOG = "examples/broker/log/"
-STORAGE = "examples/broker/storage/"
-CONTROLLER = "examples/controller/storage/"
+LOG = "crates/broker/src/log/"
+STORAGE = "crates/broker/src/storage/"
+CONTROLLER = "crates/controller/src/storage/"
 STANDALONE = "src/wire/standalone/"
 DISK = STORAGE + "disk/mod.rs"
 CLEANER = LOG + "compaction/mod.rs"
@@ -134,7 +134,7 @@ BUGS = [
     skip("a follower misses tombstones", LOG + "manager.rs", "self.caught_up.read(store)?;"),
     Bug(
         "a follower misses tombstones",
-        "examples/broker/broker.rs",
+        "crates/broker/src/broker.rs",
         "let half_pool",
         "if PLANTED { config.tombstone_hold_max_ms = 0; } let half_pool",
     ),

@@ -1,5 +1,5 @@
 //! The bytes of checkpoints that commit `91446f24` wrote are read whole. They are those in the
-//! checkpoint of `directories/diskless`, which the tests of `examples/diskless` open.
+//! checkpoint of `directories/diskless`, which the tests of `crates/diskless` open.
 
 use kafka_coordination::TopicPartition;
 use kafka_coordination::broker::IsolationLevel::ReadCommitted;

@@ -1,4 +1,4 @@
-//! The store that `examples/diskless` of 0.1.2 wrote. The index in its checkpoint has no times.
+//! The store that `crates/diskless` of 0.1.2 wrote. The index in its checkpoint has no times.
 
 use crate::host::{Host, config};
 use crate::lookups::Model;

@@ -1,4 +1,4 @@
-//! A storage whose gets take time, behind a cache of the newest writes as `examples/diskless` has.
+//! A storage whose gets take time, behind a cache of the newest writes as `crates/diskless` has.
 
 use crate::copies::is_get;
 use crate::host::Host;

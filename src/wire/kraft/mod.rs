@@ -1,5 +1,5 @@
 //! Encodes and decodes the messages of a [`Replica`](crate::kraft::Replica), as frames without
-//! their length prefix. The repository's `examples/kraft_server` has all of these calls, with sockets.
+//! their length prefix. The repository's `crates/quorum/src` has all of these calls, with sockets.
 //!
 //! | when | call |
 //! | --- | --- |

@@ -74,7 +74,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! `examples/exactly_once.rs` is such a host with threads and a file, and `examples/diskless` one that
+//! `examples/exactly_once.rs` is such a host with threads and a file, and `crates/diskless` one that
 //! awaits an object store.
 //!
 //! # Logins, listeners and quotas
@@ -88,7 +88,7 @@
 //! | require a login | [`requires_login`](BrokerConfig::requires_login), and [`set_authorizer`](Broker::set_authorizer) at its end |
 //! | have a second listener | [`set_advertised_address`](Broker::set_advertised_address) |
 //!
-//! `examples/test_broker` does all of these. The event of a denial has the number of its [`ConnectionId`].
+//! `crates/test_broker` does all of these. The event of a denial has the number of its [`ConnectionId`].
 //!
 //! # Warnings
 //!
@@ -135,7 +135,7 @@
 //! | `index/N` | the offsets, times and positions of some batches | after their writes, or once a newer one has those that are live |
 //!
 //! Each object has a version and a checksum, and every later release reads it. A store that
-//! `examples/diskless` of 0.1.2 has written opens too. Its older batches have no time in the index: retention
+//! `crates/diskless` of 0.1.2 has written opens too. Its older batches have no time in the index: retention
 //! by time and lookups by time read them first. [`Import`] converts logs in Kafka's format.
 //!
 //! No response depends on a write that is not stored, whatever `acks` is. A `Create` that arrives after its
@@ -225,7 +225,7 @@
 //! Until then it answers reads from its old state.
 //! [`fence_check_interval_ms`](BrokerConfig::fence_check_interval_ms) limits that time. To rule it out,
 //! and to keep a busy broker from winning each race for the next name, a host whose brokers may overlap
-//! adds a lease, as `examples/diskless` does.
+//! adds a lease, as `crates/diskless` does.
 
 mod admin;
 mod backlog;

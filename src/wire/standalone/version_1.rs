@@ -1,4 +1,4 @@
-//! Reads the objects of format version 1, which `examples/diskless` of 0.1.2 has written.
+//! Reads the objects of format version 1, which `crates/diskless` of 0.1.2 has written.
 //!
 //! Their header is in the format of the crate `postcard`: unsigned numbers and lengths are varints, and
 //! signed numbers are zigzag varints.

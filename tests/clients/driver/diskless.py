@@ -1,4 +1,4 @@
-"""`examples/diskless` on an S3 server of the test's own: each record once, through failed puts and takeovers."""
+"""`crates/diskless` on an S3 server of the test's own: each record once, through failed puts and takeovers."""
 
 import http.client
 import re

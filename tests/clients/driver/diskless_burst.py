@@ -1,4 +1,4 @@
-"""More records at once than the queue of `examples/diskless` holds: kcat reads each delivered one once, in order."""
+"""More records at once than the queue of `crates/diskless` holds: kcat reads each delivered one once, in order."""
 
 import argparse
 import shutil

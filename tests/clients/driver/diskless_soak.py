@@ -1,4 +1,4 @@
-"""A steady load on `examples/diskless`, with retention and takeovers: each record once, in a store of level size."""
+"""A steady load on `crates/diskless`, with retention and takeovers: each record once, in a store of level size."""
 
 import argparse
 import os

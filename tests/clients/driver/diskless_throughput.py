@@ -1,4 +1,4 @@
-"""Records a second, latency and requests of `examples/diskless`, on an S3 server with 50 ms of latency."""
+"""Records a second, latency and requests of `crates/diskless`, on an S3 server with 50 ms of latency."""
 
 import argparse
 import hashlib

@@ -1,4 +1,4 @@
-"""The Java client on `examples/test_broker`, with each of its faults, its second listener and its login."""
+"""The Java client on `crates/test_broker`, with each of its faults, its second listener and its login."""
 
 import time
 from pathlib import Path

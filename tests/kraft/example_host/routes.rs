@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 #[allow(dead_code, clippy::duplicate_mod, reason = "a table that no other test uses")]
-#[path = "../../../examples/kraft_server/route.rs"]
+#[path = "../../../crates/quorum/src/route.rs"]
 mod flooded;
 
 fn local(ports: &[u16]) -> Vec<SocketAddr> {

@@ -1,7 +1,7 @@
 //! The example's nodes and its client, behind a name of whose addresses only one is the leader's.
 
 #[allow(dead_code, clippy::duplicate_mod, reason = "this copy calls the `lookup` below")]
-#[path = "../../../examples/kraft_server/client.rs"]
+#[path = "../../../crates/quorum/src/client.rs"]
 mod client;
 #[path = "../../support/silent.rs"]
 mod silent;
