@@ -75,16 +75,21 @@ const STATE_MACHINES: [&str; 13] = [
     "transaction",
 ];
 
-/// Returns the relative path and the contents of each Rust file under a directory.
-fn rust_files(root: &Path) -> Vec<(PathBuf, String)> {
+/// Returns the relative path and the contents of each file with this extension under a directory,
+/// apart from builds and caches.
+fn files(root: &Path, extension: &str) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
     let mut directories = vec![root.to_path_buf()];
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                directories.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                let name = path.file_name().unwrap().to_string_lossy();
+                let is_build = name == "target" || name == "node_modules";
+                if !is_build && (!name.starts_with('.') || name == ".ci") {
+                    directories.push(path);
+                }
+            } else if path.extension().is_some_and(|it| it == extension) {
                 found.push((
                     path.strip_prefix(root).unwrap().to_path_buf(),
                     fs::read_to_string(&path).unwrap(),
@@ -94,6 +99,15 @@ fn rust_files(root: &Path) -> Vec<(PathBuf, String)> {
     }
     found.sort();
     found
+}
+
+fn rust_files(root: &Path) -> Vec<(PathBuf, String)> {
+    files(root, "rs")
+}
+
+/// All Markdown of the repository.
+fn pages() -> Vec<(PathBuf, String)> {
+    files(Path::new(env!("CARGO_MANIFEST_DIR")), "md")
 }
 
 fn source_files() -> Vec<(PathBuf, String)> {
@@ -285,6 +299,30 @@ fn code_to_copy_imports_kafka_protocol_through_wire() {
             let found = numbered_lines(&contents).find(is_direct);
             assert_eq!(found, None, "{folder}/{}", path.display());
         }
+    }
+}
+
+/// Two sources for packages of this repository would give a host two copies of the library.
+#[test]
+fn all_pages_depend_on_the_same_source() {
+    let mut sources = BTreeSet::new();
+    for (_, page) in pages() {
+        for line in page.lines().filter(|it| it.starts_with("kafka-coordination")) {
+            // Other such lines run a program.
+            let Some((_, source)) = line.split_once(" = ") else { continue };
+            let source = source.split(", features").next().unwrap();
+            sources.insert(source.trim_end_matches(" }").to_owned());
+        }
+    }
+    assert_eq!(sources.len(), 1, "{sources:?}");
+}
+
+#[test]
+fn each_published_package_has_the_licence() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    for package in ["check", "quorum", "test_broker"] {
+        let licence = fs::read_to_string(root.join("crates").join(package).join("LICENSE"));
+        assert!(licence.unwrap() == include_str!("../LICENSE"), "{package}");
     }
 }
 

@@ -3,9 +3,9 @@
 //! **To run a node in your own program, link the package `kafka-coordination-quorum`.** It is the
 //! files of this folder, apart from this one, `adapter.rs` and `state_machine.rs`.
 //!
-//! You can also copy the folder to the `src` of a new package, and replace `state_machine.rs`. That
-//! package needs the edition 2024, `kafka-coordination` with the feature `wire`, `bytes`, `tracing`
-//! and `tracing-subscriber`.
+//! You can also copy the folder without `lib.rs` to the `src` of a new package, and replace
+//! `state_machine.rs`. That package needs the edition 2024, `kafka-coordination` with the feature
+//! `wire`, `bytes`, `tracing` and `tracing-subscriber`.
 //!
 //! Whoever reaches the port of a node can change its state and its voters, so keep it in a private
 //! network.
