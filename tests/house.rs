@@ -317,6 +317,13 @@ fn all_pages_depend_on_the_same_source() {
     assert_eq!(sources.len(), 1, "{sources:?}");
 }
 
+/// With a lower one, a published package could get a library that lacks what it uses.
+#[test]
+fn the_packages_require_the_library_of_their_own_version() {
+    let line = concat!("kafka-coordination = { version = \"", env!("CARGO_PKG_VERSION"), "\"");
+    assert!(include_str!("../Cargo.toml").contains(line), "Cargo.toml lacks: {line}");
+}
+
 #[test]
 fn each_published_package_has_the_licence() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

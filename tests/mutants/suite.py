@@ -127,8 +127,8 @@ class Suite:
             shutil.copytree(ROOT / "tests" / folder, copy / folder, copy_function=shutil.copy)
         for file in copy.rglob("*.rs"):
             file.write_text(re.sub(r"\bcrate::", f"crate::{program}_tests::", file.read_text()))
-        # A test may include an example, or the page that prints it.
-        for folder in "crates", "docs", "examples":
+        # A test may include an example, a source file, or a page that prints its code.
+        for folder in "crates", "docs", "examples", "src":
             (copy.parent / folder).symlink_to(ROOT / folder)
         # A test may also include a released program, or a file of another test program.
         for other in (ROOT / "tests").iterdir():

@@ -2,6 +2,8 @@
 //! replica with its tests.
 //!
 //! They are not adapted to later versions. If one does not compile, or fails, a user's program does not either.
+//!
+//! `linked_quorum.rs` runs with the tests of `crates/quorum`, and `kraft_server_state_machine.rs` in `.ci/run package`.
 
 mod appends;
 mod broker;
@@ -12,9 +14,6 @@ mod fetches;
 pub(crate) mod host;
 mod hosts;
 mod linked_producer;
-// The package needs Unix.
-#[cfg(unix)]
-mod linked_quorum;
 mod own_image;
 mod producer;
 mod producer_gauges;

@@ -18,6 +18,9 @@ mod guide;
 mod lifecycle;
 mod logs;
 mod proposals;
+#[allow(deprecated, clippy::all, clippy::pedantic, reason = "it stays as it is")]
+#[path = "../../../../tests/released/programs/linked_quorum.rs"]
+mod released_program;
 mod server;
 mod state_machine;
 mod voters;
