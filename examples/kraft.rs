@@ -20,7 +20,7 @@ pub(crate) mod error;
 #[allow(dead_code, reason = "a node on sockets needs more than the simulation")]
 #[path = "../crates/quorum/src/host.rs"]
 pub(crate) mod host;
-#[allow(unreachable_pub, reason = "a part of the package `kafka-coordination-quorum`")]
+#[allow(dead_code, unreachable_pub, reason = "a part of the package `kafka-coordination-quorum`")]
 #[path = "../crates/quorum/src/machine.rs"]
 pub(crate) mod machine;
 #[path = "kraft/simulation.rs"]

@@ -3,7 +3,10 @@
 #[path = "disk.rs"]
 pub(crate) mod disk;
 
-use super::host::{Disk, Host, Outcome, Output, Result, Settings, bootstrap, format, voter_node};
+use super::host::{
+    DEFAULT_FETCH_TIMEOUT_MS, Disk, Host, Outcome, Output, Result, Settings, bootstrap, format,
+    voter_node,
+};
 use super::state_machine::StateMachine;
 use bytes::Bytes;
 use disk::MemoryDisk;
@@ -20,8 +23,12 @@ use std::num::NonZeroU32;
 const CLUSTER_ID: &str = "cluster";
 /// Node 1 listens on port 9091, and so on.
 const BASE_PORT: u16 = 9090;
-pub(crate) const SETTINGS: Settings =
-    Settings { records_per_snapshot: 10, snapshot_retention_ms: 500, append_linger_ms: 25 };
+pub(crate) const SETTINGS: Settings = Settings {
+    records_per_snapshot: 10,
+    snapshot_retention_ms: 500,
+    fetch_timeout_ms: DEFAULT_FETCH_TIMEOUT_MS,
+    append_linger_ms: 25,
+};
 
 pub(crate) fn run() -> Result<()> {
     let mut quorum = Quorum::new(3, &[1, 2], SETTINGS, 0)?;

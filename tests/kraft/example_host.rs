@@ -31,11 +31,18 @@ mod files;
 #[path = "../../crates/quorum/src/forward.rs"]
 mod forward;
 #[cfg(feature = "wire")]
+#[allow(dead_code, unreachable_pub, reason = "only the package uses all of it")]
+#[path = "../../crates/quorum/src/guard.rs"]
+mod guard;
+#[cfg(feature = "wire")]
 #[path = "../../crates/quorum/src/listen.rs"]
 mod listen;
 #[cfg(feature = "wire")]
 #[path = "../../crates/quorum/src/lookup.rs"]
 mod lookup;
+#[cfg(feature = "wire")]
+#[path = "../../crates/quorum/src/outbound.rs"]
+mod outbound;
 #[cfg(feature = "wire")]
 #[allow(dead_code, unreachable_pub, reason = "only the package uses all of it")]
 #[path = "../../crates/quorum/src/pending.rs"]
@@ -50,6 +57,10 @@ mod route;
 #[allow(dead_code, reason = "only the program calls `run`")]
 #[path = "../../crates/quorum/src/server.rs"]
 mod server;
+#[cfg(feature = "wire")]
+#[allow(unreachable_pub, reason = "the package exports it")]
+#[path = "../../crates/quorum/src/socket.rs"]
+mod socket;
 
 #[cfg(feature = "wire")]
 mod forwarding;

@@ -11,12 +11,28 @@ use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::task::Waker;
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 /// A warning is repeated at this interval while its cause lasts.
 pub(crate) const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// No time limit is longer, so that each deadline is an `Instant`.
 const MAX_TIMEOUT: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
+
+/// Lets a warning through once in each `WARNING_INTERVAL`.
+#[derive(Default)]
+pub(crate) struct Throttle(Mutex<Option<Instant>>);
+
+impl Throttle {
+    pub(crate) fn is_due(&self) -> bool {
+        let mut warned_at = lock(&self.0);
+        let is_due = warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
+        if is_due {
+            *warned_at = Some(Instant::now());
+        }
+        is_due
+    }
+}
 
 pub(crate) struct Shared {
     calls: Mutex<Calls>,
@@ -31,6 +47,8 @@ pub(crate) struct Calls {
     pub(crate) stop_at: Option<Instant>,
     /// How the node has ended.
     pub(crate) end: Option<Result<(), Error>>,
+    /// When the turn of the host's thread has begun, unless that waits for an event.
+    pub(crate) busy_since: Option<Instant>,
     waits: BTreeMap<Key, Wait>,
     next_number: u64,
     /// When to warn, unless the node has reported by then.
@@ -42,8 +60,10 @@ pub(crate) struct Calls {
 /// What the node reports after each turn.
 pub(crate) struct Progress {
     pub(crate) leader_id: Option<i32>,
+    pub(crate) epoch: i32,
     pub(crate) voters: VoterSet,
     pub(crate) end_offset: i64,
+    pub(crate) lag: i64,
     pub(crate) is_caught_up: bool,
 }
 
@@ -70,6 +90,7 @@ impl Shared {
             progress,
             stop_at: None,
             end: None,
+            busy_since: None,
             waits: BTreeMap::new(),
             next_number: 0,
             stuck_at: now + WARNING_INTERVAL,
@@ -96,11 +117,23 @@ impl Shared {
         result
     }
 
+    /// Runs `wait`, during which the host's thread has nothing to do.
+    pub(crate) fn while_idle<T>(&self, wait: impl FnOnce() -> T) -> T {
+        lock(&self.calls).busy_since = None;
+        let result = wait();
+        lock(&self.calls).busy_since = Some(Instant::now());
+        result
+    }
+
     /// Fails each call at its deadline, and warns while the node is stuck. Returns once it has ended.
     pub(crate) fn keep_time_limits(&self) {
+        let mut warning: Option<JoinHandle<()>> = None;
         loop {
-            if self.with(|calls| calls.expire(Instant::now())) {
-                warn_of_stuck_node();
+            let is_stuck = self.with(|calls| calls.expire(Instant::now()));
+            // The host's log may hang on the same disk as the node, so another thread writes to it.
+            if is_stuck && warning.as_ref().is_none_or(JoinHandle::is_finished) {
+                let thread = thread::Builder::new().name("quorum-warning".into());
+                warning = thread.spawn(warn_of_stuck_node).ok();
             }
             let mut calls = lock(&self.calls);
             if calls.end.is_some() {
@@ -184,6 +217,7 @@ impl Calls {
         self.finish_all(Goal::Stopped, &result);
         self.end = Some(result);
         self.progress.leader_id = None;
+        self.busy_since = None;
         if let Some(refusal) = self.refusal() {
             self.proposals.fail_all(&refusal);
             self.finish_all(Goal::CaughtUp, &Err(refusal.clone()));

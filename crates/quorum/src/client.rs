@@ -3,7 +3,8 @@
 
 use super::connection::{Connection, MAX_REQUEST_BYTES};
 use super::error::{Error, ErrorKind};
-use super::host::{Outcome, Result, voter_node};
+use super::guard::Gate;
+use super::host::{DEFAULT_FETCH_TIMEOUT_MS, Outcome, Result, voter_node};
 use super::lookup::look_up;
 use super::route::{Route, routes};
 use bytes::{Buf, Bytes, BytesMut};
@@ -29,8 +30,8 @@ pub(crate) const DESCRIBE: &[u8] = &[0xff, 0xfe];
 /// The `endpoint_type` of controllers in `DescribeCluster`.
 pub(crate) const CONTROLLERS: i8 = 2;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A response that needs a commit may take this many fetch timeouts.
+pub(crate) const COMMIT_TIMEOUTS: u32 = 5;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many nodes a round tries beyond the known ones, because others name them as the leader.
 const MAX_HINTS: usize = 8;
@@ -51,6 +52,9 @@ pub(crate) enum Change {
 /// Sends requests to the leader of the quorum that has these nodes.
 pub(crate) struct Client<'a> {
     nodes: &'a [Address],
+    gate: Gate,
+    /// The fetch timeout.
+    timeout: Duration,
     /// If it is known, no node of another cluster gets a request.
     cluster_id: Option<&'a str>,
     /// Gets the reasons why no node has taken a request, and says whether to try again.
@@ -65,15 +69,27 @@ enum Attempt<T> {
 impl<'a> Client<'a> {
     pub(crate) fn new(nodes: &'a [Address]) -> Self {
         let deadline = Instant::now() + RETRY_TIMEOUT;
-        Self { nodes, cluster_id: None, goes_on: Box::new(move |_| Instant::now() <= deadline) }
+        Self {
+            nodes,
+            gate: Gate::default(),
+            timeout: Duration::from_millis(DEFAULT_FETCH_TIMEOUT_MS.into()),
+            cluster_id: None,
+            goes_on: Box::new(move |_| Instant::now() <= deadline),
+        }
     }
 
     pub(crate) fn of_cluster(
         nodes: &'a [Address],
         cluster_id: &'a str,
+        gate: Gate,
+        timeout: Duration,
         goes_on: impl Fn(&str) -> bool + 'a,
     ) -> Self {
-        Self { nodes, cluster_id: Some(cluster_id), goes_on: Box::new(goes_on) }
+        Self { nodes, gate, timeout, cluster_id: Some(cluster_id), goes_on: Box::new(goes_on) }
+    }
+
+    fn response_timeout(&self) -> Duration {
+        self.timeout * COMMIT_TIMEOUTS
     }
 
     /// Returns the response of the state machine. The command is applied at most once: it is not sent
@@ -85,7 +101,7 @@ impl<'a> Client<'a> {
         }
         self.at_leader(|connection| {
             let unknown = "the command may or may not be applied";
-            let response = connection.exchange(&frame, Instant::now() + RESPONSE_TIMEOUT);
+            let response = connection.exchange(&frame, Instant::now() + self.response_timeout());
             let response = response.map_err(|error| format!("{unknown}: {error}"))?;
             match response.first() {
                 Some(0) => Ok(Attempt::Done(response.slice(1..))),
@@ -97,7 +113,7 @@ impl<'a> Client<'a> {
 
     pub(crate) fn describe(&self) -> Result<Bytes> {
         self.at_leader(|connection| {
-            Ok(describe(connection)
+            Ok(describe(connection, self.response_timeout())
                 .map_or_else(|error| Attempt::Retry(error.to_string()), Attempt::Done))
         })
     }
@@ -120,7 +136,11 @@ impl<'a> Client<'a> {
                 (ErrorCode::None, _) => Ok(Ok(())),
                 // The leader checks these only while its voters are committed.
                 (ErrorCode::DuplicateVoter | ErrorCode::VoterNotFound, reason) => {
-                    Ok(if is_made(change, connection)? { Ok(()) } else { Err(reason) })
+                    Ok(if is_made(change, &describe(connection, self.response_timeout())?)? {
+                        Ok(())
+                    } else {
+                        Err(reason)
+                    })
                 }
                 (ErrorCode::InvalidRequest | ErrorCode::UnsupportedVersion, reason) => {
                     Ok(Err(reason))
@@ -143,7 +163,7 @@ impl<'a> Client<'a> {
                 let VoterNode { key: voter, endpoints, .. } = voter_node(voter);
                 let add =
                     AddVoter { cluster_id, voter, endpoints, acknowledge: Acknowledge::Committed };
-                let timeout_ms = RESPONSE_TIMEOUT.as_millis().try_into()?;
+                let timeout_ms = self.response_timeout().as_millis().try_into()?;
                 (ApiKey::AddRaftVoter, add_voter_request(&add, timeout_ms).into())
             }
             Change::Remove(voter) => {
@@ -151,7 +171,7 @@ impl<'a> Client<'a> {
                 (ApiKey::RemoveRaftVoter, remove_voter_request(&remove).into())
             }
         };
-        let response = call(connection, (key, 0), &request, RESPONSE_TIMEOUT)?;
+        let response = call(connection, (key, 0), &request, self.response_timeout())?;
         let (code, message) = match decode_response(response, key as i16, 0)?.1 {
             ResponseKind::AddRaftVoter(it) => (it.error_code, it.error_message),
             ResponseKind::RemoveRaftVoter(it) => (it.error_code, it.error_message),
@@ -193,12 +213,13 @@ impl<'a> Client<'a> {
                 look_up(&node).inspect_err(|error| reasons.push(format!("{host}:{port}: {error}")));
             for route in routes(host, *port, &found.unwrap_or_default()) {
                 let ip = route.address.ip();
-                let reason = match open(route, cluster_id.as_deref()) {
+                let reason = match self.open(route, host, cluster_id.as_deref()) {
                     Ok(mut connection) => match attempt(&mut connection)? {
                         Attempt::Done(result) => return Ok(Some(result)),
                         Attempt::Retry(reason) => {
                             if tried.len() < self.nodes.len() + MAX_HINTS
-                                && let Ok((cluster_id, leader)) = find_leader(&mut connection)
+                                && let Ok((cluster_id, leader)) =
+                                    find_leader(&mut connection, self.timeout)
                             {
                                 nodes.push_back((Some(cluster_id), leader));
                             }
@@ -213,23 +234,24 @@ impl<'a> Client<'a> {
         }
         Ok(None)
     }
-}
 
-/// The address of a former leader can have passed to another quorum, and a command names no cluster.
-fn open(route: Route, cluster_id: Option<&str>) -> Result<Connection> {
-    let mut connection = Connection::open([route], Instant::now() + CONNECT_TIMEOUT)?;
-    if let Some(expected) = cluster_id
-        && find_leader(&mut connection)?.0 != expected
-    {
-        return Err("it belongs to another cluster".into());
+    /// The address of a former leader can have passed to another quorum, and a command names no cluster.
+    fn open(&self, route: Route, host: &str, cluster_id: Option<&str>) -> Result<Connection> {
+        let mut connection =
+            Connection::open([route], host, &self.gate, Instant::now() + self.timeout)?;
+        if let Some(expected) = cluster_id
+            && find_leader(&mut connection, self.timeout)?.0 != expected
+        {
+            return Err("it belongs to another cluster".into());
+        }
+        Ok(connection)
     }
-    Ok(connection)
 }
 
 /// The cluster id of a node, and the address of the leader that it knows.
-fn find_leader(connection: &mut Connection) -> Result<(String, Address)> {
+fn find_leader(connection: &mut Connection, timeout: Duration) -> Result<(String, Address)> {
     let request = DescribeClusterRequest::default().with_endpoint_type(CONTROLLERS).into();
-    decode_leader(call(connection, (ApiKey::DescribeCluster, 1), &request, CONNECT_TIMEOUT)?)
+    decode_leader(call(connection, (ApiKey::DescribeCluster, 1), &request, timeout)?)
 }
 
 /// The library does not read this response, and `kafka-protocol` allocates what a count claims.
@@ -267,15 +289,14 @@ fn compact_length(rest: &mut Bytes) -> Result<usize> {
     Err("a length in the response is too large".into())
 }
 
-fn describe(connection: &mut Connection) -> Result<Bytes> {
-    let text = connection.exchange(DESCRIBE, Instant::now() + RESPONSE_TIMEOUT)?;
+fn describe(connection: &mut Connection, timeout: Duration) -> Result<Bytes> {
+    let text = connection.exchange(DESCRIBE, Instant::now() + timeout)?;
     if text.is_empty() { Err("it does not lead".into()) } else { Ok(text) }
 }
 
 /// Whether the leader's voters are as the change would leave them.
-fn is_made(change: &Change, connection: &mut Connection) -> Result<bool> {
-    let text = describe(connection)?;
-    let voters = str::from_utf8(&text)?.lines().skip(1).map(str::parse);
+fn is_made(change: &Change, description: &[u8]) -> Result<bool> {
+    let voters = str::from_utf8(description)?.lines().skip(1).map(str::parse);
     let voters = voters.collect::<Result<Vec<DynamicVoter>, _>>()?;
     Ok(match change {
         Change::Add(voter) => voters.iter().any(|it| voter_node(it).key == voter_node(voter).key),

@@ -1,17 +1,18 @@
-//! Frames over TCP. A frame is its length, in four bytes and big-endian, and then that many bytes.
-//! A connection has one open request at a time, so its responses keep their order.
+//! An outbound connection. It has one open request at a time, so its responses keep their order.
 
+use super::guard::{Frames, Gate};
 use super::host::{LISTENER, Result};
 use super::route::Route;
+use super::socket::time_left;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
-use kafka_coordination::kraft::message::{Request, Response};
+use kafka_coordination::kraft::message::{Answer, Request, Response};
 use kafka_coordination::kraft::voters::ListenerName;
 use kafka_coordination::wire::WireError;
 use kafka_coordination::wire::kraft::{PeerVersions, RequestSender, decode_answer, encode_request};
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// A command must fit into a batch, or each node rejects it. So keep this well below
 /// `max_batch_bytes` in `host.rs`.
@@ -20,65 +21,34 @@ pub(crate) const MAX_REQUEST_BYTES: u32 = 1 << 20;
 /// `max_batch_bytes` has batches of up to 8 MiB.
 const MAX_RESPONSE_BYTES: u32 = 16 << 20;
 
-/// A socket whose reads and writes fail after a deadline. A peer that has lost its power closes no
-/// connection, and a socket without a timeout would wait for it for ever.
-pub(crate) struct Until<'a>(pub(crate) Instant, pub(crate) &'a TcpStream);
-
-impl Until<'_> {
-    pub(crate) fn read_frame(&mut self, max_length: u32) -> Result<Bytes> {
-        let mut length = [0; 4];
-        self.read_exact(&mut length)?;
-        let length = u32::from_be_bytes(length);
-        if length > max_length {
-            return Err(format!("a frame of {length} bytes is larger than {max_length}").into());
-        }
-        let mut frame = vec![0; length.try_into()?];
-        self.read_exact(&mut frame)?;
-        Ok(frame.into())
-    }
-
-    pub(crate) fn write_frame(&mut self, frame: &[u8]) -> Result<()> {
-        let length = u32::try_from(frame.len())?.to_be_bytes();
-        Ok(self.write_all(&[&length, frame].concat())?)
-    }
-}
-
-impl Read for Until<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.1.set_read_timeout(Some(time_left(self.0)?))?;
-        self.1.read(buffer)
-    }
-}
-
-impl Write for Until<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.1.set_write_timeout(Some(time_left(self.0)?))?;
-        self.1.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-fn time_left(deadline: Instant) -> io::Result<Duration> {
-    let left = deadline.saturating_duration_since(Instant::now());
-    if left.is_zero() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(left) }
-}
-
 /// A connection to a node. Drop it after an error, since a late response may still arrive on it.
 pub(crate) struct Connection {
-    socket: TcpStream,
+    pub(crate) frames: Frames,
     versions: PeerVersions,
     pub(crate) route: Route,
 }
 
 impl Connection {
-    /// Connects to the first of a node's addresses that works, and asks for its versions.
-    pub(crate) fn open(routes: impl IntoIterator<Item = Route>, deadline: Instant) -> Result<Self> {
-        let (socket, route) = connect(routes, deadline)?;
-        let mut connection = Self { socket, versions: PeerVersions::default(), route };
-        connection.socket.set_nodelay(true)?;
+    /// Connects to the first of the addresses of `host` that works.
+    pub(crate) fn connect(
+        routes: impl IntoIterator<Item = Route>,
+        host: &str,
+        gate: &Gate,
+        deadline: Instant,
+    ) -> Result<Self> {
+        let (stream, route) = connect(routes, deadline)?;
+        let frames = gate.wrap(stream.into(), Some(host), deadline)?;
+        Ok(Self { frames, versions: PeerVersions::default(), route })
+    }
+
+    /// Connects, and asks for the node's versions.
+    pub(crate) fn open(
+        routes: impl IntoIterator<Item = Route>,
+        host: &str,
+        gate: &Gate,
+        deadline: Instant,
+    ) -> Result<Self> {
+        let mut connection = Self::connect(routes, host, gate, deadline)?;
         let (preamble, frame) =
             encode_request(&Request::ApiVersions, &sender(""), &connection.versions, 0)?;
         let response = connection.exchange(&frame, deadline)?;
@@ -96,9 +66,8 @@ impl Connection {
         request: &[u8],
         deadline: Instant,
     ) -> Result<Bytes> {
-        let mut socket = Until(deadline, &self.socket);
-        socket.write_frame(request)?;
-        socket.read_frame(max_response_bytes)
+        self.frames.write(request, deadline)?;
+        self.frames.read(max_response_bytes, deadline)
     }
 
     /// Sends a request of the replica, and returns its response.
@@ -117,8 +86,27 @@ impl Connection {
                 encoded => encoded?,
             };
         let response = self.exchange(&frame, deadline)?;
-        Ok(decode_answer(preamble, response, &ListenerName::new(LISTENER))?)
+        let response = decode_answer(preamble, response, &ListenerName::new(LISTENER))?;
+        check_first_batch(request, &response)?;
+        Ok(response)
     }
+}
+
+/// No checksum covers the length or the offset of a batch. If either is damaged on the leader's disk,
+/// the replica finds nothing to append, and fetches again at once.
+fn check_first_batch(request: &Request, response: &Response) -> Result<()> {
+    if let (Request::Fetch(fetch), Response::Fetch(Answer { partition: Some(fetched), .. })) =
+        (request, response)
+        && fetched.error == ErrorCode::None
+        && fetched.body.diverging.is_none()
+        && fetched.body.snapshot.is_none()
+        && let offset = fetch.log_end.offset
+        && fetched.body.high_watermark > Some(offset)
+        && fetched.body.records.first().is_none_or(|first| first.base_offset != offset)
+    {
+        return Err(format!("its response lacks the batch at offset {offset}").into());
+    }
+    Ok(())
 }
 
 fn connect(
@@ -135,15 +123,6 @@ fn connect(
         }
     }
     Err(last_error)
-}
-
-/// Peers come and go, and the replica logs what follows from that. Invalid bytes get a warning.
-pub(crate) fn log_closed_connection(error: &(dyn std::error::Error + 'static)) {
-    if error.is::<io::Error>() {
-        tracing::debug!(%error, "connection closed");
-    } else {
-        tracing::warn!(%error, "connection closed");
-    }
 }
 
 const fn sender(cluster_id: &str) -> RequestSender<'_> {

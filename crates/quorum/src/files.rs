@@ -146,14 +146,11 @@ impl Disk for FileDisk {
     fn identity(&self) -> io::Result<Option<Identity>> {
         let Some(bytes) = self.read_file(IDENTITY)? else { return Ok(None) };
         let text = str::from_utf8(&bytes).map_err(|error| invalid(IDENTITY, error))?;
-        let lines = text.strip_suffix('\n').and_then(|text| text.split_once('\n'));
-        let (node, cluster_id) = lines.ok_or_else(|| invalid(IDENTITY, "it is cut short"))?;
-        let node = node.parse().map_err(|error| invalid(IDENTITY, error))?;
-        Ok(Some(Identity { cluster_id: cluster_id.into(), node }))
+        text.parse().map(Some).map_err(|error| invalid(IDENTITY, error))
     }
 
-    fn store_identity(&mut self, Identity { cluster_id, node }: &Identity) -> io::Result<()> {
-        self.replace_file(IDENTITY, format!("{node}\n{cluster_id}\n").as_bytes())?;
+    fn store_identity(&mut self, identity: &Identity) -> io::Result<()> {
+        self.replace_file(IDENTITY, identity.to_string().as_bytes())?;
         // The directory itself may be new.
         File::open(self.path.join(".."))?.sync_all()
     }

@@ -2,14 +2,18 @@
 //! `docs/modules/kraft-formats.md` has its bytes.
 
 use super::calls::Shared;
+use super::client::COMMIT_TIMEOUTS;
 use super::connection::Connection;
 use super::error::{Error, ErrorKind};
 use super::host::{Outcome, Result};
+use super::listen::IDLE_TIMEOUT;
+use super::outbound::Peers;
 use super::proposals::{MAX_BATCH_COMMANDS, MAX_COMMAND_BYTES};
 use super::route::routes;
 use bytes::{Buf, BufMut, Bytes};
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Weak;
 use std::time::{Duration, Instant};
 
 pub(crate) const FORWARD_PREFIX: &[u8] = &[0xff, 0xfd];
@@ -23,8 +27,6 @@ const ACCEPTED: u8 = 0;
 const OTHER_CLUSTER: u8 = 1;
 const UNKNOWN_VERSION: u8 = 2;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a longer pause, a connection may be dead. Commands on it would have an unknown outcome.
 const MAX_TRUSTED_PAUSE: Duration = Duration::from_millis(100);
 /// The pause before commands are sent again.
@@ -118,6 +120,15 @@ fn cut_short<E>(_: E) -> &'static str {
     "a frame of forwarded commands is cut short"
 }
 
+/// Another node, which has served a fetch as the leader of this epoch.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Leader {
+    pub(crate) epoch: i32,
+    /// The name by which this node has reached it, which its certificate may have.
+    pub(crate) host: Box<str>,
+    pub(crate) address: SocketAddr,
+}
+
 /// A connection on which the leader has last responded to this frame at `used_at`.
 pub(crate) struct Link {
     connection: Connection,
@@ -125,24 +136,30 @@ pub(crate) struct Link {
 }
 
 /// Sends one batch of the queued proposals, and reports their outcomes. Returns the link for the next
-/// batch, or else how long to wait before that.
+/// batch, or else how long to wait before that. `following` lives while this node follows `leader`.
 pub(crate) fn forward(
     shared: &Shared,
-    cluster_id: &str,
-    leader: SocketAddr,
+    peers: &Peers,
+    leader: &Leader,
+    following: Weak<()>,
     link: Option<Box<Link>>,
 ) -> Result<Box<Link>, Duration> {
     let link = link.and_then(|mut link| {
         let is_trusted = link.used_at.elapsed() < MAX_TRUSTED_PAUSE;
-        (is_trusted || link.exchange(cluster_id, &[], CONNECT_TIMEOUT).is_ok()).then_some(link)
+        (is_trusted || link.exchange(peers, &[], peers.timeout).is_ok()).then_some(link)
     });
-    let mut link = link.map_or_else(|| Link::open(cluster_id, leader), Ok).map_err(|obstacle| {
-        let pause = if obstacle == OLD_LEADER { OLD_LEADER_PAUSE } else { RETRY_PAUSE };
-        shared.with(|calls| calls.proposals.obstacle = obstacle);
-        pause
-    })?;
+    let mut link =
+        link.map_or_else(|| Link::open(peers, leader, following), Ok).map_err(|obstacle| {
+            let pause = if obstacle == OLD_LEADER { OLD_LEADER_PAUSE } else { RETRY_PAUSE };
+            shared.with(|calls| calls.proposals.obstacle = obstacle);
+            pause
+        })?;
     let (keys, commands) = shared.with(|calls| calls.proposals.take_batch());
-    match link.exchange(cluster_id, &commands, RESPONSE_TIMEOUT) {
+    // A dead connection delays the next batch, so the wait is long only if a caller waits too. A leader
+    // closes the connection after `IDLE_TIMEOUT`.
+    let awaited = keys.iter().max().map(|key| key.0.saturating_duration_since(Instant::now()));
+    let timeout = awaited.unwrap_or_default().max(peers.timeout * COMMIT_TIMEOUTS);
+    match link.exchange(peers, &commands, timeout.min(IDLE_TIMEOUT)) {
         Ok(outcomes) => {
             let has_rejection = shared.with(|calls| calls.proposals.finish(&keys, outcomes));
             // Behind a load balancer, only a new connection can reach another node.
@@ -165,14 +182,17 @@ pub(crate) fn forward(
 impl Link {
     /// An older node closes the connection at this frame, which would leave the outcome of its
     /// commands unknown. So the first frame has none.
-    fn open(cluster_id: &str, leader: SocketAddr) -> Result<Box<Self>, String> {
-        let routes = routes(&leader.ip().to_string(), leader.port(), &[leader]);
-        let mut connection = Connection::open(routes, Instant::now() + CONNECT_TIMEOUT)
-            .map_err(|error| format!("the leader at {leader} cannot be reached: {error}"))?;
+    fn open(peers: &Peers, leader: &Leader, following: Weak<()>) -> Result<Box<Self>, String> {
+        let Leader { host, address: leader, .. } = leader;
+        let routes = routes(&leader.ip().to_string(), leader.port(), &[*leader]);
+        let mut connection =
+            Connection::open(routes, host, &peers.gate, Instant::now() + peers.timeout)
+                .map_err(|error| format!("the leader at {leader} cannot be reached: {error}"))?;
         // Only the replica's requests judge an address.
         connection.route.works = true;
+        connection.frames.set_owner(following);
         let mut link = Box::new(Self { connection, used_at: Instant::now() });
-        link.exchange(cluster_id, &[], CONNECT_TIMEOUT).map_err(|error| {
+        link.exchange(peers, &[], peers.timeout).map_err(|error| {
             match error.downcast_ref().map(io::Error::kind) {
                 Some(io::ErrorKind::UnexpectedEof) => OLD_LEADER.into(),
                 Some(_) => format!("the leader at {leader} does not respond: {error}"),
@@ -184,11 +204,11 @@ impl Link {
 
     fn exchange(
         &mut self,
-        cluster_id: &str,
+        peers: &Peers,
         commands: &[Bytes],
         timeout: Duration,
     ) -> Result<Vec<(Outcome, i64)>> {
-        let request = encode_request(cluster_id, commands)?;
+        let request = encode_request(&peers.cluster_id, commands)?;
         let deadline = Instant::now() + timeout;
         let response = self.connection.exchange_up_to(MAX_RESPONSE_BYTES, &request, deadline)?;
         self.used_at = Instant::now();

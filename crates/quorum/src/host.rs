@@ -19,11 +19,15 @@ use kafka_coordination::kraft::{
 };
 use kafka_coordination::{Clock, ErrorCode, Monotonic, Random, RequestId, Timestamp};
 use std::collections::BTreeMap;
-use std::io;
+use std::str::FromStr;
+use std::{fmt, io};
 
 pub(crate) type Result<T, E = BoxError> = std::result::Result<T, E>;
 
 pub(crate) const LISTENER: &str = "CONTROLLER";
+pub(crate) const DEFAULT_FETCH_TIMEOUT_MS: u32 = 2_000;
+/// The longest time that a fetch waits at the leader, in all releases.
+pub(crate) const MAX_FETCH_WAIT_MS: u32 = 500;
 /// A download is kept in memory.
 const MAX_DOWNLOAD_BYTES: usize = 1 << 30;
 const DIVERGED: &str = "the node does not start while its directory has the file `diverged`. Its log \
@@ -38,6 +42,8 @@ pub(crate) struct Settings {
     /// How long a snapshot and the log after it stay once there is a newer one. A download that takes
     /// longer can start again for ever.
     pub(crate) snapshot_retention_ms: u32,
+    /// The other timeouts follow from it, in the proportions of Kafka's defaults.
+    pub(crate) fetch_timeout_ms: u32,
     /// How long a command waits for later ones. Those that have arrived share its batch anyway.
     pub(crate) append_linger_ms: u32,
 }
@@ -47,6 +53,23 @@ pub(crate) struct Settings {
 pub(crate) struct Identity {
     pub(crate) cluster_id: String,
     pub(crate) node: DynamicVoter,
+}
+
+/// The text of the file `identity`.
+impl fmt::Display for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}\n{}", self.node, self.cluster_id)
+    }
+}
+
+impl FromStr for Identity {
+    type Err = BoxError;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let lines = text.strip_suffix('\n').and_then(|text| text.split_once('\n'));
+        let (node, cluster_id) = lines.ok_or("it is cut short")?;
+        Ok(Self { cluster_id: cluster_id.into(), node: node.parse()? })
+    }
 }
 
 /// The storage of one node. Apart from `append`, each change is durable when its call returns.
@@ -115,6 +138,7 @@ pub(crate) enum Outcome {
 /// drop the node, and start a new one on the same disk.
 pub(crate) struct Host<D, R, S> {
     pub(crate) replica: Replica,
+    pub(crate) identity: Identity,
     /// It can lag behind the quorum, also on a leader that is cut off. It is dropped before `disk`,
     /// so that no other node starts there while it lives.
     pub(crate) state: S,
@@ -131,6 +155,8 @@ pub(crate) struct Host<D, R, S> {
     settings: Settings,
     /// The first high watermark that a leader has named since the start.
     catch_up_offset: Option<i64>,
+    /// The highest one.
+    leader_high_watermark: i64,
     /// The open commands, by the offset and the epoch of their record.
     commands: BTreeMap<OffsetAndEpoch, RequestId>,
     /// The snapshot that is being downloaded.
@@ -146,18 +172,23 @@ pub(crate) fn format(
     address: Address,
     random: &mut impl Random,
 ) -> Result<DynamicVoter> {
+    let node = DynamicVoter::new(node_id, address.host, address.port, DirectoryId::random(random))
+        .map_err(|error| Error::new(ErrorKind::InvalidInput, error.to_string()))?;
+    store_new_identity(disk, &Identity { cluster_id: cluster_id.into(), node: node.clone() })?;
+    Ok(node)
+}
+
+pub(crate) fn store_new_identity(disk: &mut impl Disk, identity: &Identity) -> Result<()> {
     check_not_diverged(disk)?;
     if disk.identity()?.is_some() || disk.election()?.is_some() {
         return Err(Error::new(ErrorKind::AlreadyFormatted, "the disk is formatted already").into());
     }
-    let node = DynamicVoter::new(node_id, address.host, address.port, DirectoryId::random(random))
-        .map_err(|error| Error::new(ErrorKind::InvalidInput, error.to_string()))?;
-    if node.host().parse().is_ok_and(|ip: std::net::IpAddr| ip.is_unspecified()) {
-        tracing::warn!("{} is a wildcard, at which no other machine reaches a node", node.host());
+    let host = identity.node.host();
+    if host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_unspecified()) {
+        tracing::warn!("{host} is a wildcard, at which no other machine reaches a node");
     }
     disk.store_synced_end_offset(0)?;
-    disk.store_identity(&Identity { cluster_id: cluster_id.into(), node: node.clone() })?;
-    Ok(node)
+    Ok(disk.store_identity(identity)?)
 }
 
 /// Stores the bootstrap checkpoint. Each first voter gets the same one, and no later node gets any.
@@ -208,26 +239,8 @@ impl<D: Disk, R: Random, S: StateMachine> Host<D, R, S> {
         clock: &impl Clock,
     ) -> Result<Self> {
         check_not_diverged(&disk)?;
-        let Identity { cluster_id, node } = identity(&disk)?;
-        let VoterNode { endpoints, supported_versions, .. } = voter_node(&node);
-        let quorum = QuorumConfig {
-            local_id: Some(node.node_id()),
-            local_directory_id: node.directory_id(),
-            local_endpoints: endpoints,
-            supported_versions,
-            election_timeout_ms: 1_000,
-            fetch_timeout_ms: 2_000,
-        };
-        let mut config = ReplicaConfig::new(quorum, cluster_id, ListenerName::new(LISTENER));
-        let nodes = (2..).zip(nodes.iter().cloned());
-        config.bootstrap =
-            nodes.map(|(id, Address { host, port })| Node { id: -id, host, port }).collect();
-        config.append_linger_ms = settings.append_linger_ms;
-        // A follower drops a response that takes over two seconds, so a slow link needs small batches.
-        config.max_batch_bytes = 2 << 20;
-        config.max_batches = 80;
-        config.validate()?;
-
+        let identity = identity(&disk)?;
+        let config = replica_config(settings, &identity, nodes)?;
         let (storage, obsolete) = recover(&disk).map_err(|error| {
             format!("{error}. If the disk is damaged, keep it, and add a new one as a new voter")
         })?;
@@ -241,6 +254,7 @@ impl<D: Disk, R: Random, S: StateMachine> Host<D, R, S> {
 
         let mut host = Self {
             replica,
+            identity,
             state,
             outputs: Vec::new(),
             disk,
@@ -250,6 +264,7 @@ impl<D: Disk, R: Random, S: StateMachine> Host<D, R, S> {
             is_shut_down: false,
             settings,
             catch_up_offset: None,
+            leader_high_watermark: 0,
             commands: BTreeMap::new(),
             download: Vec::new(),
             next_deletion: None,
@@ -266,6 +281,12 @@ impl<D: Disk, R: Random, S: StateMachine> Host<D, R, S> {
         self.catch_up_offset.is_some_and(|offset| self.applied.offset >= offset)
     }
 
+    /// How many records are known to be committed, and are not in `state` yet.
+    pub(crate) fn lag(&self) -> i64 {
+        let committed = self.leader_high_watermark.max(self.replica.log().high_watermark());
+        (committed - self.applied.offset).max(0)
+    }
+
     pub(crate) fn handle_response(
         &mut self,
         sent: Correlation,
@@ -278,6 +299,8 @@ impl<D: Disk, R: Random, S: StateMachine> Host<D, R, S> {
         {
             let high_watermark = fetched.body.high_watermark.filter(|&offset| offset > 0);
             self.catch_up_offset = self.catch_up_offset.or(high_watermark);
+            self.leader_high_watermark =
+                self.leader_high_watermark.max(high_watermark.unwrap_or(0));
         }
         self.replica.handle_response(sent, response, &mut self.random, now);
     }
@@ -475,6 +498,39 @@ impl<D: Disk, R: Random, S: StateMachine> Host<D, R, S> {
     }
 }
 
+fn replica_config(
+    settings: Settings,
+    identity: &Identity,
+    nodes: &[Address],
+) -> Result<ReplicaConfig> {
+    let Identity { cluster_id, node } = identity;
+    let VoterNode { endpoints, supported_versions, .. } = voter_node(node);
+    let timeout_ms = settings.fetch_timeout_ms;
+    let quorum = QuorumConfig {
+        local_id: Some(node.node_id()),
+        local_directory_id: node.directory_id(),
+        local_endpoints: endpoints,
+        supported_versions,
+        election_timeout_ms: timeout_ms / 2,
+        fetch_timeout_ms: timeout_ms,
+    };
+    let mut config = ReplicaConfig::new(quorum, &**cluster_id, ListenerName::new(LISTENER));
+    let nodes = (2..).zip(nodes.iter().cloned());
+    config.bootstrap =
+        nodes.map(|(id, Address { host, port })| Node { id: -id, host, port }).collect();
+    config.request_timeout_ms = timeout_ms;
+    config.election_backoff_max_ms = timeout_ms / 2;
+    config.retry_backoff_ms = timeout_ms / 100;
+    // A leader with a shorter timeout would resign while this node's fetch waits.
+    config.fetch_max_wait_ms = MAX_FETCH_WAIT_MS.min(timeout_ms / 4);
+    config.append_linger_ms = settings.append_linger_ms;
+    // A follower drops a response that takes longer than a request may, so a slow link needs small batches.
+    config.max_batch_bytes = 2 << 20;
+    config.max_batches = 80;
+    config.validate()?;
+    Ok(config)
+}
+
 /// A replica starts without its high watermark, so it would delete the records that the leader lacks.
 pub(crate) fn check_not_diverged(disk: &impl Disk) -> Result<()> {
     if disk.is_diverged()? { Err(Error::new(ErrorKind::Diverged, DIVERGED).into()) } else { Ok(()) }
@@ -539,7 +595,7 @@ fn control_records(snapshot: &Bytes) -> Result<Vec<ControlRecord>> {
     Ok(SnapshotReader::open(snapshot)?.control_records()?)
 }
 
-fn data_records(snapshot: &Bytes) -> Result<Vec<Bytes>> {
+pub(crate) fn data_records(snapshot: &Bytes) -> Result<Vec<Bytes>> {
     let mut records = Vec::new();
     for batch in decode_log_batches(snapshot) {
         records.extend(batch?.values()?);

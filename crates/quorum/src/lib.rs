@@ -1,11 +1,12 @@
 //! A node of a quorum that runs in your process, and replicates your [`StateMachine`].
 //!
-//! **It has no authentication and no TLS: whoever reaches the port of a node controls the quorum.**
+//! **Without a [`Guard`], whoever reaches the port of a node controls the quorum.**
 //! It needs Unix, and must not be a voter of a quorum that has Kafka's brokers.
 //!
-//! 1. Once for each directory, call [`format()`]. For the first voters, also call [`bootstrap`].
-//! 2. At each start, call [`Node::start`], and await [`Node::caught_up`].
-//! 3. Change the state with [`Node::propose`], on any node.
+//! 1. At each start, call [`prepare()`] and [`Node::start`], and await [`Node::become_voter`].
+//! 2. Change the state with [`Node::propose`], on any node.
+//!
+//! For a quorum that a person sets up, [`format()`] and [`bootstrap`] take the place of `prepare`.
 //!
 //! The repository's `docs/modules/kraft.md` has a whole host.
 
@@ -26,20 +27,27 @@ mod describe;
 mod error;
 mod files;
 mod forward;
+mod guard;
 mod host;
 mod listen;
 mod lookup;
 mod machine;
 mod node;
+mod outbound;
 mod pending;
+mod prepare;
 mod proposals;
 mod route;
 mod server;
 mod setup;
+mod socket;
 
 pub use error::{BoxError, Error, ErrorKind, ProposeError};
+pub use guard::{Guard, GuardedStream};
 pub use kafka_coordination::kraft::format::DynamicVoter;
-pub use machine::{SnapshotReader, SnapshotWriter, StateMachine};
+pub use machine::{SnapshotReader, SnapshotWriter, StateMachine, copy_state};
 pub use node::{Node, Status};
 pub use pending::Pending;
+pub use prepare::prepare;
 pub use setup::{Config, bootstrap, format};
+pub use socket::Socket;

@@ -1,9 +1,10 @@
 //! The inbound connections of a node. Each has a thread, which passes its requests on as events.
 
-use super::calls::WARNING_INTERVAL;
+use super::calls::Throttle;
 use super::client::{COMMAND_PREFIX, encode_outcome};
-use super::connection::{MAX_REQUEST_BYTES, Until, log_closed_connection};
+use super::connection::MAX_REQUEST_BYTES;
 use super::forward::{FORWARD_PREFIX, MAX_FORWARD_BYTES};
+use super::guard::Gate;
 use super::host::{Outcome, Result};
 use super::pending::lock;
 use super::server::Event;
@@ -17,7 +18,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 /// An inbound connection is closed if a request, or the response to it, takes longer.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// With a guard, the handshake and the first request have this long together.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A spare connection is closed after this time without a request.
 const SPARE_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -34,6 +37,8 @@ struct Inbound {
     /// Without spare connections, clients could take those that an election needs.
     spare_limit: usize,
     events: SyncSender<Event>,
+    gate: Gate,
+    invalid_bytes_warning: Throttle,
     /// Those of all listeners, by their numbers.
     sockets: Mutex<HashMap<u64, Arc<TcpStream>>>,
     next_number: AtomicU64,
@@ -44,9 +49,19 @@ pub(crate) fn accept(
     listeners: Vec<TcpListener>,
     (limit, spare_limit): (usize, usize),
     events: SyncSender<Event>,
+    gate: Gate,
 ) -> io::Result<Listeners> {
-    let (sockets, next_number, is_closed) = Default::default();
-    let inbound = Inbound { limit, spare_limit, events, sockets, next_number, is_closed };
+    let (invalid_bytes_warning, sockets, next_number, is_closed) = Default::default();
+    let inbound = Inbound {
+        limit,
+        spare_limit,
+        events,
+        gate,
+        invalid_bytes_warning,
+        sockets,
+        next_number,
+        is_closed,
+    };
     let mut started = Listeners { inbound: Arc::new(inbound), threads: Vec::new() };
     for listener in listeners {
         let (address, copy) = (listener.local_addr()?, listener.try_clone()?);
@@ -81,15 +96,14 @@ impl Drop for Listeners {
 
 impl Inbound {
     fn accept_on(self: &Arc<Self>, listener: &TcpListener) {
-        let mut next_warning = Instant::now();
+        let warning = Throttle::default();
         loop {
             let accepted = listener.accept();
             if self.is_closed.load(Ordering::SeqCst) {
                 return;
             }
             let admitted = accepted.and_then(|(socket, _)| self.admit(socket));
-            if !matches!(admitted, Ok(true)) && next_warning <= Instant::now() {
-                next_warning = Instant::now() + WARNING_INTERVAL;
+            if !matches!(admitted, Ok(true)) && warning.is_due() {
                 if let Err(error) = &admitted {
                     tracing::warn!(%error, "a connection is refused");
                 } else {
@@ -116,36 +130,50 @@ impl Inbound {
             let socket = Arc::new(socket);
             let (inbound, served) = (Arc::clone(self), Arc::clone(&socket));
             thread::Builder::new().name("quorum-serve".into()).spawn(move || {
-                if let Err(error) = serve(&served, is_spare, &inbound.events) {
-                    log_closed_connection(&*error);
-                }
+                let result = inbound.serve(served, is_spare);
+                // This comes first, since a log that hangs or panics would keep the connection.
                 lock(&inbound.sockets).remove(&number);
+                match result {
+                    // Peers come and go, and the replica logs what follows from that.
+                    Err(error) if error.is::<io::Error>() => {
+                        tracing::debug!(%error, "connection closed");
+                    }
+                    Err(error) if inbound.invalid_bytes_warning.is_due() => {
+                        tracing::warn!(%error, "connection closed");
+                    }
+                    _ => {}
+                }
             })?;
             sockets.insert(number, socket);
         }
         Ok(!is_spare)
     }
-}
 
-fn serve(socket: &TcpStream, is_spare: bool, events: &SyncSender<Event>) -> Result<()> {
-    socket.set_nodelay(true)?;
-    let idle_timeout = if is_spare { SPARE_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
-    loop {
-        let request = Until(Instant::now() + idle_timeout, socket).read_frame(MAX_FORWARD_BYTES)?;
-        if request.len() > MAX_REQUEST_BYTES.try_into()? && !request.starts_with(FORWARD_PREFIX) {
-            let length = request.len();
-            return Err(
-                format!("a frame of {length} bytes is larger than {MAX_REQUEST_BYTES}").into()
-            );
+    fn serve(&self, socket: Arc<TcpStream>, is_spare: bool) -> Result<()> {
+        let idle_timeout = if is_spare { SPARE_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
+        let first_timeout = if self.gate.is_guarded() { HANDSHAKE_TIMEOUT } else { IDLE_TIMEOUT };
+        let mut deadline = Instant::now() + first_timeout.min(idle_timeout);
+        let mut frames = self.gate.wrap(socket, None, deadline)?;
+        loop {
+            let request = frames.read(MAX_FORWARD_BYTES, deadline)?;
+            if request.len() > MAX_REQUEST_BYTES.try_into()? && !request.starts_with(FORWARD_PREFIX)
+            {
+                let length = request.len();
+                return Err(format!(
+                    "a frame of {length} bytes is larger than {MAX_REQUEST_BYTES}"
+                )
+                .into());
+            }
+            if is_spare && request.starts_with(COMMAND_PREFIX) {
+                let rejected = encode_outcome(&Outcome::Rejected);
+                return frames.write(&rejected, Instant::now() + idle_timeout);
+            }
+            let (respond, response) = mpsc::channel();
+            let has_stopped = |_| io::Error::other("the node has stopped");
+            self.events.send(Event::Request(request, respond)).map_err(has_stopped)?;
+            let response = response.recv_timeout(IDLE_TIMEOUT).map_err(io::Error::other)?;
+            frames.write(&response, Instant::now() + IDLE_TIMEOUT)?;
+            deadline = Instant::now() + idle_timeout;
         }
-        if is_spare && request.starts_with(COMMAND_PREFIX) {
-            let rejected = encode_outcome(&Outcome::Rejected);
-            return Until(Instant::now() + idle_timeout, socket).write_frame(&rejected);
-        }
-        let (respond, response) = mpsc::channel();
-        let has_stopped = |_| io::Error::other("the node has stopped");
-        events.send(Event::Request(request, respond)).map_err(has_stopped)?;
-        let response = response.recv_timeout(IDLE_TIMEOUT).map_err(io::Error::other)?;
-        Until(Instant::now() + IDLE_TIMEOUT, socket).write_frame(&response)?;
     }
 }

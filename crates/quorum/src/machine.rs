@@ -129,6 +129,28 @@ impl fmt::Debug for SnapshotReader {
     }
 }
 
+/// Has `target` restore a snapshot of `source`, as a node does. It is for the tests of your state machine:
+/// `target` must then equal `source`, whatever it had before. Both calls get `end_offset`.
+///
+/// # Errors
+/// [`ErrorKind::StateMachine`] if a call fails or panics, or `restore` leaves records unread.
+pub fn copy_state(
+    source: &mut impl StateMachine,
+    target: &mut impl StateMachine,
+    end_offset: i64,
+) -> Result<(), Error> {
+    let mut copy = || -> Result<(), BoxError> {
+        let now = Timestamp::from_millis(0);
+        let kraft_version = kafka_coordination::kraft::voters::KRaftVersion::V0;
+        let header =
+            SnapshotHeader { last_contained_log_timestamp: now, kraft_version, voters: None };
+        let mut snapshot = SnapshotWriter::new(&header, 0, now)?;
+        call("snapshot", end_offset, || source.snapshot(end_offset, &mut snapshot))?;
+        Ok(restore(target, end_offset, super::host::data_records(&snapshot.finish()?.into())?)?)
+    };
+    copy().map_err(Error::from_boxed)
+}
+
 pub(crate) fn restore(
     state: &mut impl StateMachine,
     end_offset: i64,

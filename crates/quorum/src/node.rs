@@ -1,21 +1,21 @@
 //! The handle of a running node, and the start and the end of its threads.
 
-use super::bind::bind_each;
 use super::calls::{Goal, Shared, WARNING_INTERVAL, warn_of_stuck_node};
 use super::client::{Change, Client};
 use super::error::{Error, ErrorKind, ProposeError};
 use super::files::FileDisk;
+use super::guard::Gate;
 use super::host::{Host, Identity, Result, check_not_diverged, dynamic_voter, identity};
 use super::listen::{Listeners, accept};
 use super::lookup::{Resolver, look_up};
 use super::machine::{StateMachine, catch_panic};
 use super::pending::Pending;
+use super::prepare::awaits_bootstrap;
 use super::proposals::MAX_COMMAND_BYTES;
 use super::server::{Event, MAX_EVENTS, NO_LEADER, Server};
 use super::setup::{Config, new_random, open};
 use kafka_coordination::SystemClock;
 use kafka_coordination::kraft::format::{Address, DynamicVoter};
-use std::net::TcpListener;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
@@ -26,6 +26,8 @@ use std::{fmt, thread};
 const MAX_HANDOVER: Duration = Duration::from_secs(5);
 /// That of a main thread, on which a state machine may have been tested.
 const STACK_BYTES: usize = 8 << 20;
+
+const CHANGE_TIMED_OUT: &str = "the change has timed out, and may still take effect";
 
 /// The handle of a node, which runs on threads of its own. Its clones are the same node.
 ///
@@ -42,6 +44,8 @@ struct Handle {
     events: SyncSender<Event>,
     identity: Identity,
     nodes: Vec<Address>,
+    gate: Gate,
+    fetch_timeout: Duration,
     max_open_proposals: usize,
 }
 
@@ -49,7 +53,8 @@ struct Handle {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Status {
-    /// This node, as [`format()`](super::setup::format) has returned it.
+    /// This node, as [`format()`](super::setup::format) returns it. To find it in `voters`, compare
+    /// the directory ids, since an address can be spelled in another way there.
     pub local: DynamicVoter,
     /// The node id of the leader, if this node leads or follows one. **It is no lock**: a leader
     /// that is cut off names itself for some seconds after the others have elected the next one.
@@ -60,6 +65,14 @@ pub struct Status {
     pub end_offset: i64,
     /// Whether the node has stopped. [`Node::stopped`] says why.
     pub is_stopped: bool,
+    /// The latest epoch that this node knows. Each election raises it.
+    pub epoch: i32,
+    /// How many records this node knows to be committed that its state machine lacks. A node
+    /// without a `leader_id` can lack any number more.
+    pub lag: i64,
+    /// How long the node's thread has been in its current step, which is zero while it waits for
+    /// work. It grows while the disk or the state machine hangs, and the other fields are old then.
+    pub stalled: Duration,
 }
 
 impl Node {
@@ -142,15 +155,14 @@ impl Node {
 
     /// Waits until the state machine has all commands that a leader had committed when this node
     /// first reached it after its start. That needs a quorum, and then stays true until the node
-    /// stops. With a `timeout` of zero, it is a probe of whether the node is ready.
+    /// stops. With a `timeout` of zero, it says at once whether that has happened.
     ///
     /// It promises no current read, since the state lags behind the leader's again. For a read that
     /// sees each acknowledged command, [`propose`](Self::propose) a command that changes nothing.
     pub fn caught_up(&self, timeout: Duration) -> Pending<Result<(), Error>> {
-        let obstacle = format!("the node has not caught up in time. It is slow, or {NO_LEADER}");
         self.0.shared.with(|calls| {
             let key = calls.new_key(timeout);
-            calls.wait_for(Goal::CaughtUp, key, &obstacle)
+            calls.wait_for(Goal::CaughtUp, key, &not_caught_up())
         })
     }
 
@@ -163,6 +175,9 @@ impl Node {
             voters: calls.progress.voters.iter().flat_map(dynamic_voter).collect(),
             end_offset: calls.progress.end_offset,
             is_stopped: calls.end.is_some(),
+            epoch: calls.progress.epoch,
+            lag: calls.progress.lag,
+            stalled: calls.busy_since.map(|since| since.elapsed()).unwrap_or_default(),
         })
     }
 
@@ -172,7 +187,34 @@ impl Node {
     /// It fails with [`ErrorKind::Rejected`] while a voter with another directory has that node id.
     /// After any other error, the change may still take effect, and you can repeat the call.
     pub fn add_voter(&self, voter: &DynamicVoter, timeout: Duration) -> Pending<Result<(), Error>> {
-        self.change_voters(Change::Add(voter.clone()), timeout)
+        let change = Change::Add(voter.clone());
+        self.change_voters(CHANGE_TIMED_OUT, timeout, move |ensure| ensure(change))
+    }
+
+    /// Waits until this node has [caught up](Self::caught_up), and makes it a voter unless it is one.
+    /// If a voter has this node's id and another directory, as after a lost disk, it removes that one
+    /// first. Call it after each start, and report the node as ready only then.
+    ///
+    /// **Two processes must never have the same node id**, since each would try to remove the other.
+    /// A node that was removed on purpose becomes a voter again by this call.
+    ///
+    /// After an error, a change may still take effect, and you can repeat the call.
+    pub fn become_voter(&self, timeout: Duration) -> Pending<Result<(), Error>> {
+        let caught_up = self.caught_up(timeout);
+        let shared = Arc::clone(&self.0.shared);
+        let local = self.0.identity.node.clone();
+        self.change_voters(&not_caught_up(), timeout, move |ensure| {
+            caught_up.wait()?;
+            let voters = shared.with(|calls| calls.progress.voters.clone());
+            if let Some(former) = voters.get(local.node_id()).map(dynamic_voter).transpose()?
+                && former.directory_id() != local.directory_id()
+            {
+                // This node's voters can lag, and an earlier call may have replaced that one. If the
+                // removal fails for another reason, the addition does too.
+                let _is_gone = ensure(Change::Remove(former));
+            }
+            ensure(Change::Add(local))
+        })
     }
 
     /// Removes a voter, which may be the leader. Keep it running until then, if it still can. The
@@ -186,12 +228,19 @@ impl Node {
         voter: &DynamicVoter,
         timeout: Duration,
     ) -> Pending<Result<(), Error>> {
-        self.change_voters(Change::Remove(voter.clone()), timeout)
+        let change = Change::Remove(voter.clone());
+        self.change_voters(CHANGE_TIMED_OUT, timeout, move |ensure| ensure(change))
     }
 
-    fn change_voters(&self, change: Change, timeout: Duration) -> Pending<Result<(), Error>> {
+    /// Runs `changes` on a thread, with a function that makes one change. `obstacle` is the text of a
+    /// timeout before the first.
+    fn change_voters(
+        &self,
+        obstacle: &str,
+        timeout: Duration,
+        changes: impl FnOnce(&dyn Fn(Change) -> Result<()>) -> Result<()> + Send + 'static,
+    ) -> Pending<Result<(), Error>> {
         let Handle { shared, identity: Identity { cluster_id, node }, nodes, .. } = &*self.0;
-        let obstacle = "the change has timed out, and may still take effect";
         let (key, pending) = shared.with(|calls| {
             let key = calls.new_key(timeout);
             (key, calls.wait_for(Goal::VoterChange, key, obstacle))
@@ -200,15 +249,18 @@ impl Node {
         let local = Address { host: node.host().into(), port: node.port() };
         let nodes = [&[local], &nodes[..]].concat();
         let (cluster_id, threads) = (cluster_id.clone(), Arc::clone(shared));
+        let gate = self.0.gate.clone();
+        let fetch_timeout = self.0.fetch_timeout;
         let spawned = thread::Builder::new().name("quorum-voters".into()).spawn(move || {
             let goes_on = |reasons: &str| {
-                let text = format!("{obstacle}\n{reasons}");
+                let text = format!("{CHANGE_TIMED_OUT}\n{reasons}");
                 threads.with(|calls| calls.explain(key, text.trim_end().into()))
             };
-            if goes_on("") {
-                let result = Client::of_cluster(&nodes, &cluster_id, goes_on).ensure(&change);
-                threads.with(|calls| calls.finish(key, result.map_err(Error::from_boxed)));
-            }
+            let client = Client::of_cluster(&nodes, &cluster_id, gate, fetch_timeout, goes_on);
+            let result = changes(&|change| {
+                if goes_on("") { client.ensure(&change) } else { Err("the call has ended".into()) }
+            });
+            threads.with(|calls| calls.finish(key, result.map_err(Error::from_boxed)));
         });
         if let Err(error) = spawned {
             shared.with(|calls| calls.finish(key, Err(Error::from_boxed(error.into()))));
@@ -273,6 +325,10 @@ impl Drop for Handle {
     }
 }
 
+fn not_caught_up() -> String {
+    format!("the node has not caught up in time. It is slow, or {NO_LEADER}")
+}
+
 /// All that a node has. The fields are dropped in this order, so the directory is free last.
 struct Running<S> {
     _listeners: Listeners,
@@ -313,20 +369,24 @@ fn start<S: StateMachine>(config: &Config, state: S) -> Result<(Running<S>, Hand
     let (disk, clock) = (open(&config.directory)?, SystemClock::new());
     check_not_diverged(&disk)?;
     let identity = identity(&disk)?;
-    let node = &identity.node;
+    // It would vote, and so could never be bootstrapped.
+    if awaits_bootstrap(&identity, &disk)? {
+        return Err(Error::new(ErrorKind::NotFormatted, "`prepare` has not succeeded yet").into());
+    }
     // This comes first, since the start of the host takes a persistent store back to its snapshot.
-    let bound = bind_each((node.host(), node.port()), TcpListener::bind, TcpListener::local_addr);
-    let bound = bound.map_err(|error| format!("{node} cannot listen: {error}"))?;
-    let listeners = bound.into_iter().map(|(_, listener)| listener).collect();
+    let listeners = config.bind(&identity.node)?;
     let host = Host::start(settings, &nodes, state, disk, new_random(), &clock)?;
 
     let (events, inbox) = mpsc::sync_channel(MAX_EVENTS);
-    let server = Server::new(host, clock, events.clone(), Resolver::new(Box::new(look_up)));
-    let listeners = accept(listeners, config.connection_limits(), events.clone())?;
+    let gate = config.gate.clone();
+    let resolver = Resolver::new(Box::new(look_up));
+    let server = Server::new(host, clock, events.clone(), resolver, gate.clone());
+    let listeners = accept(listeners, config.connection_limits(), events.clone(), gate.clone())?;
     let (shared, timer) = (Arc::clone(&server.shared), Arc::clone(&server.shared));
     // This comes last, since only the end of a node that has started ends that thread.
     thread::Builder::new().name("quorum-timer".into()).spawn(move || timer.keep_time_limits())?;
-    let max_open_proposals = config.max_open_proposals;
-    let handle = Handle { shared, events, identity, nodes, max_open_proposals };
+    let Config { fetch_timeout, max_open_proposals, .. } = *config;
+    let handle =
+        Handle { shared, events, identity, nodes, gate, fetch_timeout, max_open_proposals };
     Ok((Running { _listeners: listeners, inbox, server }, handle))
 }

@@ -1,16 +1,18 @@
-//! A running node. One thread owns the [`Host`]. Each inbound connection and each outbound request
-//! has a thread of its own, so a slow peer delays no other.
+//! A running node. One thread owns the [`Host`], and the threads of the connections send it events.
 
-use super::calls::{Progress, Shared, WARNING_INTERVAL};
+use super::calls::{Progress, Shared, Throttle, WARNING_INTERVAL};
 use super::client::{COMMAND_PREFIX, encode_outcome};
-use super::connection::{Connection, log_closed_connection};
+use super::connection::Connection;
 use super::describe;
-use super::forward::{self, FORWARD_PREFIX, Link, RETRY_PAUSE};
+use super::error::BoxError;
+use super::forward::{self, FORWARD_PREFIX, Leader, Link, RETRY_PAUSE};
+use super::guard::Gate;
 use super::host::{Disk, Host, LISTENER, Outcome, Output, Result};
 use super::lookup::Resolver;
 use super::machine::StateMachine;
+use super::outbound::{Called, Peers, Workers};
 use super::proposals::Key;
-use super::route::{is_rejection, routes};
+use super::route::is_rejection;
 use bytes::Bytes;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::message::{Node, Request, Response};
@@ -19,11 +21,14 @@ use kafka_coordination::kraft::{Correlation, ReplicaRole};
 use kafka_coordination::wire::kraft::{Received, ReplyTo};
 use kafka_coordination::{Clock, ErrorCode, RequestId, SeededRandom, SystemClock};
 use std::collections::{BTreeMap, HashMap};
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::mem::take;
 use std::sync::mpsc::{Receiver, Sender, SyncSender};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use std::{io, thread};
+
+/// The frame that asks who a node is. Its response is the text of the file `identity`.
+pub(crate) const IDENTIFY: &[u8] = &[0xff, 0xfc];
 
 /// The most events of one turn.
 pub(crate) const MAX_EVENTS: usize = 500;
@@ -31,26 +36,42 @@ pub(crate) const MAX_EVENTS: usize = 500;
 const SHUTDOWN_TURN: Duration = Duration::from_millis(10);
 
 pub(crate) const NO_LEADER: &str = "this node knows no leader: check that a majority of the voters \
-    runs, that its list of nodes has one of them, that the first voters had `bootstrap` with what \
-    `format` printed, that all have one cluster id and differ in their node ids, and that no link is \
-    too slow to carry a batch in two seconds";
+    runs, that its list of nodes has one of them, that all have one cluster id and differ in their \
+    node ids, and that no link is too slow to carry a batch within the fetch timeout. After `format`, \
+    check that the first voters had `bootstrap` with what it printed. After `prepare`, if the quorum \
+    has never had a leader and the lowest node id has lost its disk, stop all nodes and then empty \
+    all directories";
+
+const NO_THREAD: &str = "a request has failed, since this process cannot start a thread";
 
 pub(crate) enum Event {
     /// The frame of a request, and where to send that of its response.
     Request(Bytes, Sender<Bytes>),
-    /// The response to an outbound request, and its connection unless that is closed.
-    Response(Correlation, Response, Option<(Address, Box<Connection>)>),
-    /// What [`forward::forward`] has returned for this leader.
-    Forwarded(Leader, Result<Box<Link>, Duration>),
+    /// The result of an outbound request to this address.
+    Response(Correlation, Address, Result<Called>),
+    /// What [`forward::forward`] has returned for the [`Following`] with this token.
+    Forwarded(Weak<()>, Result<Box<Link>, Duration>),
     /// There is a proposal, or a shutdown has begun.
     Wake,
 }
 
-/// Another node, which has served a fetch as the leader of this epoch.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Leader {
-    epoch: i32,
-    address: SocketAddr,
+/// The time during which this node follows a leader without a break.
+struct Following {
+    leader: Leader,
+    /// Dropping it ends a long wait for that leader's response.
+    token: Arc<()>,
+    /// One batch is open at a time.
+    is_forwarding: bool,
+    idle_link: Option<Box<Link>>,
+}
+
+/// One for each warning that a peer or a lack of threads can cause again and again.
+#[derive(Default)]
+struct Warnings {
+    invalid_request: Throttle,
+    invalid_response: Throttle,
+    no_response: Throttle,
+    no_thread: Throttle,
 }
 
 /// Commands that have arrived together, and that get one response.
@@ -71,21 +92,20 @@ pub(crate) struct Server<D, S> {
     host: Host<D, SeededRandom, S>,
     pub(crate) shared: Arc<Shared>,
     clock: SystemClock,
-    events: SyncSender<Event>,
+    workers: Workers,
+    peers: Arc<Peers>,
+    warnings: Warnings,
     next_id: u64,
     /// The inbound requests that await an [`Output::Reply`].
     requests: HashMap<RequestId, (ReplyTo, Sender<Bytes>)>,
     /// The commands that await an [`Output::Outcome`], by the first of their consecutive ids.
     commands: BTreeMap<u64, Commands>,
     idle_connections: HashMap<Address, Box<Connection>>,
-    resolver: Arc<Resolver>,
+    /// How long the next outbound request waits before it is sent.
+    pause: Duration,
     /// When to warn, unless this node leads or fetches from a leader by then.
     leader_deadline: Instant,
-    /// The leader that this node follows.
-    leader: Option<Leader>,
-    /// The leader to which a thread forwards proposals now.
-    forwards_to: Option<Leader>,
-    idle_link: Option<Box<Link>>,
+    following: Option<Following>,
     /// No proposal is sent before this time.
     retry_at: Option<Instant>,
     is_shutting_down: bool,
@@ -98,21 +118,25 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         clock: SystemClock,
         events: SyncSender<Event>,
         resolver: Resolver,
+        gate: Gate,
     ) -> Self {
+        let config = host.replica.config();
+        let timeout = Duration::from_millis(config.request_timeout_ms.into());
+        let peers = Peers { cluster_id: config.cluster_id.clone(), gate, resolver, timeout };
         Self {
-            shared: Arc::new(Shared::new(progress(&host, None))),
+            shared: Arc::new(Shared::new(progress(&host, false))),
             host,
             clock,
-            events,
+            workers: Workers::new(events),
+            peers: Arc::new(peers),
+            warnings: Warnings::default(),
             next_id: 0,
             requests: HashMap::new(),
             commands: BTreeMap::new(),
             idle_connections: HashMap::new(),
-            resolver: Arc::new(resolver),
+            pause: Duration::ZERO,
             leader_deadline: Instant::now() + WARNING_INTERVAL,
-            leader: None,
-            forwards_to: None,
-            idle_link: None,
+            following: None,
             retry_at: None,
             is_shutting_down: false,
         }
@@ -152,8 +176,9 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         self.send_outputs()?;
         self.report();
         self.warn_without_leader();
-        self.send_proposals()?;
-        let first = inbox.recv_timeout(self.time_to_next_turn());
+        self.send_proposals();
+        let timeout = self.time_to_next_turn();
+        let first = self.shared.while_idle(|| inbox.recv_timeout(timeout));
         // The limit gives the timer its turn while events never cease.
         for event in first.into_iter().chain(inbox.try_iter()).take(MAX_EVENTS) {
             self.handle(event);
@@ -183,45 +208,73 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
 
     fn report(&mut self) {
         let replica = &self.host.replica;
-        let follows = |leader: &Leader| {
-            replica.role() == ReplicaRole::Follower && replica.epoch() == leader.epoch
+        let follows = |it: &Following| {
+            replica.role() == ReplicaRole::Follower && replica.epoch() == it.leader.epoch
         };
-        self.follow(self.leader.filter(follows));
-        let progress = progress(&self.host, self.leader);
+        if !self.following.as_ref().is_none_or(follows) {
+            self.follow(None);
+        }
+        let progress = progress(&self.host, self.following.is_some());
         self.shared.with(|calls| calls.report(progress));
     }
 
     fn follow(&mut self, leader: Option<Leader>) {
-        if leader != self.leader {
-            self.leader = leader;
-            self.idle_link = None;
+        if leader.as_ref() != self.following.as_ref().map(|it| &it.leader) {
+            self.following = leader.map(|leader| Following {
+                leader,
+                token: Arc::new(()),
+                is_forwarding: false,
+                idle_link: None,
+            });
             self.retry_at = None;
         }
     }
 
     /// Submits a batch of this process's proposals, or has a thread forward it.
-    fn send_proposals(&mut self) -> io::Result<()> {
+    fn send_proposals(&mut self) {
         self.retry_at.take_if(|at| *at <= Instant::now());
         if self.retry_at.is_some() || !self.shared.with(|calls| calls.proposals.has_queued()) {
-            return Ok(());
+            return;
         }
         if leads(&self.host) {
             let (keys, commands) = self.shared.with(|calls| calls.proposals.take_batch());
             self.submit(Origin::Proposals(keys), commands);
-        } else if let Some(leader) = self.leader {
-            // One batch is open at a time, but a former leader that hangs does not delay the next.
-            if self.forwards_to.replace(leader) != Some(leader) {
-                let (shared, link) = (Arc::clone(&self.shared), self.idle_link.take());
-                let cluster_id = self.host.replica.config().cluster_id.clone();
-                self.spawn(move || {
-                    let result = forward::forward(&shared, &cluster_id, leader.address, link);
-                    Event::Forwarded(leader, result)
-                })?;
-            }
+        } else if self.following.is_some() {
+            self.forward();
         } else {
             self.shared.with(|calls| NO_LEADER.clone_into(&mut calls.proposals.obstacle));
         }
-        Ok(())
+    }
+
+    fn forward(&mut self) {
+        let Some(following) = self.following.as_mut().filter(|it| !it.is_forwarding) else {
+            return;
+        };
+        let (shared, peers) = (Arc::clone(&self.shared), Arc::clone(&self.peers));
+        let (leader, token) = (following.leader.clone(), Arc::downgrade(&following.token));
+        let link = following.idle_link.take();
+        let started = self.workers.run(move || {
+            let result = forward::forward(&shared, &peers, &leader, token.clone(), link);
+            Event::Forwarded(token, result)
+        });
+        following.is_forwarding = started.is_ok();
+        if let Err(error) = started {
+            self.warn_of_no_thread(&error);
+            self.shared.with(|calls| calls.proposals.obstacle = format!("{NO_THREAD}: {error}"));
+            self.retry_at = Some(Instant::now() + RETRY_PAUSE);
+        }
+    }
+
+    fn warn_of_no_thread(&self, error: &io::Error) {
+        if self.warnings.no_thread.is_due() {
+            tracing::warn!(%error, "{NO_THREAD}");
+        }
+    }
+
+    fn warn_of_no_response(&self, error: &dyn std::error::Error) {
+        if self.warnings.no_response.is_due() {
+            tracing::warn!(%error, "a request gets no response");
+        }
     }
 
     fn submit(&mut self, origin: Origin, commands: Vec<Bytes>) {
@@ -268,7 +321,7 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
             }
             Origin::Follower(respond) => match forward::encode_response(&outcomes) {
                 Ok(response) => drop(respond.send(response)),
-                Err(error) => tracing::warn!(%error, "a response cannot be encoded"),
+                Err(error) => self.warn_of_no_response(&*error),
             },
             Origin::Proposals(keys) => {
                 if self.shared.with(|calls| calls.proposals.finish(&keys, outcomes)) {
@@ -304,29 +357,65 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         match event {
             // After an error, `respond` is dropped, and that closes the connection.
             Event::Request(frame, respond) => {
-                if let Err(error) = self.handle_request(frame, respond) {
+                if let Err(error) = self.handle_request(frame, respond)
+                    && self.warnings.invalid_request.is_due()
+                {
                     tracing::warn!(%error, "invalid request");
                 }
             }
-            Event::Response(correlation, response, connection) => {
-                if let Some(epoch) = epoch_of_successful_fetch(&response) {
-                    self.leader_deadline = Instant::now() + WARNING_INTERVAL;
-                    // The voters in the log of a node that lags may lack the leader, or its address.
-                    let address = connection.as_ref().map(|(_, it)| it.route.address);
-                    self.follow(address.map(|address| Leader { epoch, address }));
-                }
-                self.idle_connections.extend(connection);
+            Event::Response(correlation, from, result) => {
+                let response = self.accept_response(&from, result).unwrap_or_else(|error| {
+                    self.log_failure(&from, &error);
+                    Response::Failed(ErrorCode::BrokerNotAvailable)
+                });
                 self.host.handle_response(correlation, response, self.clock.monotonic());
             }
-            Event::Forwarded(leader, result) => {
-                self.forwards_to.take_if(|it| *it == leader);
-                match result {
-                    _ if self.leader != Some(leader) => {}
-                    Ok(link) => self.idle_link = Some(link),
-                    Err(pause) => self.retry_at = Some(Instant::now() + pause),
+            Event::Forwarded(token, result) => {
+                // Only the current one lives.
+                if let Some(following) =
+                    self.following.as_mut().filter(|_| token.strong_count() > 0)
+                {
+                    following.is_forwarding = false;
+                    match result {
+                        Ok(link) => following.idle_link = Some(link),
+                        Err(pause) => self.retry_at = Some(Instant::now() + pause),
+                    }
                 }
             }
             Event::Wake => {}
+        }
+    }
+
+    /// Keeps the connection of a response, and notes the leader that has sent it.
+    fn accept_response(&mut self, from: &Address, result: Result<Called>) -> Result<Response> {
+        let (response, connection) = result?;
+        if let Some(epoch) = epoch_of_successful_fetch(&response) {
+            self.leader_deadline = Instant::now() + WARNING_INTERVAL;
+            // The voters in the log of a node that lags may lack the leader, or its address.
+            let address = connection.as_ref().map(|it| it.route.address);
+            self.follow(address.map(|address| Leader {
+                epoch,
+                host: (*from.host).into(),
+                address,
+            }));
+        }
+        self.idle_connections.extend(connection.map(|it| (from.clone(), it)));
+        Ok(response)
+    }
+
+    fn log_failure(&mut self, Address { host, port }: &Address, error: &BoxError) {
+        // Peers come and go, and the replica logs what follows from that.
+        if error.is::<io::Error>() {
+            return tracing::debug!(%error, "connection closed");
+        }
+        // The same request would get the same bytes, of which there can be many.
+        self.pause = self.peers.timeout / 4;
+        if self.warnings.invalid_response.is_due() {
+            tracing::warn!(
+                peer = format!("{host}:{port}"),
+                %error,
+                "a peer sends invalid bytes: its disk is damaged, it is no node, or only it has a guard"
+            );
         }
     }
 
@@ -340,6 +429,10 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
                 Ok(commands) => self.submit(Origin::Follower(respond), commands),
                 Err(refusal) => drop(respond.send(refusal)),
             }
+            return Ok(());
+        }
+        if frame == IDENTIFY {
+            let _is_closed = respond.send(self.host.identity.to_string().into());
             return Ok(());
         }
         let id = self.new_id();
@@ -359,14 +452,14 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
     }
 
     fn send_outputs(&mut self) -> Result<()> {
-        for output in std::mem::take(&mut self.host.outputs) {
+        for output in take(&mut self.host.outputs) {
             match output {
                 Output::Send(correlation, to, request) => self.send(correlation, to, request)?,
                 Output::Reply(id, reply, bytes) => {
                     let (reply_to, respond) = self.requests.remove(&id).ok_or("a second reply")?;
                     match reply_to.encode_reply(&reply, bytes) {
                         Ok(response) => drop(respond.send(response)),
-                        Err(error) => tracing::warn!(%error, "a response cannot be encoded"),
+                        Err(error) => self.warn_of_no_response(&error),
                     }
                 }
                 Output::Outcome(id, outcome) => self.record_outcome(id, outcome)?,
@@ -375,40 +468,22 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         Ok(())
     }
 
-    fn send(&mut self, correlation: Correlation, to: Node, request: Request) -> io::Result<()> {
-        let config = self.host.replica.config();
-        // The replica gives the request up after this time, and no effect says so.
-        let timeout = Duration::from_millis(config.request_timeout_ms.into());
-        let cluster_id = config.cluster_id.clone();
+    fn send(&mut self, correlation: Correlation, to: Node, request: Request) -> Result<()> {
         // Connect by the address: the node id of a bootstrap server is not known.
         let to = Address { host: to.host, port: to.port };
         let idle = self.idle_connections.remove(&to);
-        let resolver = Arc::clone(&self.resolver);
-        let call = move || -> Result<Event> {
-            let (mut connection, deadline) = if let Some(connection) = idle {
-                (connection, Instant::now() + timeout)
-            } else {
-                // After a slow lookup the response comes too late, but the retry has a connection.
-                let addresses = resolver.resolve(&to, timeout)?;
-                let deadline = Instant::now() + timeout;
-                let routes = routes(&to.host, to.port, &addresses);
-                (Box::new(Connection::open(routes, deadline)?), deadline)
-            };
-            let response = connection.call(&cluster_id, &request, deadline)?;
-            let is_kept = connection.route.keep_after(is_rejection(&response), Instant::now());
-            Ok(Event::Response(correlation, response, is_kept.then_some((to, connection))))
-        };
-        self.spawn(move || {
-            call().unwrap_or_else(|error| {
-                log_closed_connection(&*error);
-                Event::Response(correlation, Response::Failed(ErrorCode::BrokerNotAvailable), None)
-            })
-        })
-    }
-
-    fn spawn(&self, request: impl FnOnce() -> Event + Send + 'static) -> io::Result<()> {
-        let events = self.events.clone();
-        thread::Builder::new().spawn(move || drop(events.send(request()))).map(drop)
+        let peers = Arc::clone(&self.peers);
+        let pause = take(&mut self.pause);
+        let started = self.workers.run(move || {
+            thread::sleep(pause);
+            let result = peers.call(&to, &request, idle);
+            Event::Response(correlation, to, result)
+        });
+        let Err(error) = started else { return Ok(()) };
+        self.warn_of_no_thread(&error);
+        let failure = Response::Failed(ErrorCode::BrokerNotAvailable);
+        self.host.handle_response(correlation, failure, self.clock.monotonic());
+        self.host.execute_effects(&self.clock)
     }
 }
 
@@ -417,14 +492,13 @@ fn leads<D, S>(host: &Host<D, SeededRandom, S>) -> bool {
     host.replica.role() == ReplicaRole::Leader && host.leader_epoch == Some(host.replica.epoch())
 }
 
-fn progress<D: Disk, S: StateMachine>(
-    host: &Host<D, SeededRandom, S>,
-    leader: Option<Leader>,
-) -> Progress {
+fn progress<D: Disk, S: StateMachine>(host: &Host<D, SeededRandom, S>, follows: bool) -> Progress {
     Progress {
-        leader_id: host.replica.leader_id().filter(|_| leads(host) || leader.is_some()),
+        leader_id: host.replica.leader_id().filter(|_| leads(host) || follows),
+        epoch: host.replica.epoch(),
         voters: host.replica.control_log().voters().clone(),
         end_offset: host.applied.offset,
+        lag: host.lag(),
         is_caught_up: host.is_caught_up(),
     }
 }

@@ -1,13 +1,17 @@
 //! What comes before the start of a node: its directory, and its config.
 
+use super::bind::bind_each;
 use super::error::{Error, ErrorKind};
 use super::files::FileDisk;
-use super::host::{self, LISTENER, Result, Settings};
+use super::guard::{Gate, Guard};
+use super::host::{self, DEFAULT_FETCH_TIMEOUT_MS, LISTENER, MAX_FETCH_WAIT_MS, Result, Settings};
+use super::listen::IDLE_TIMEOUT;
 use kafka_coordination::kraft::format::{Address, DynamicVoter, DynamicVoters};
 use kafka_coordination::kraft::voters::ListenerName;
 use kafka_coordination::{Clock, SeededRandom, SystemClock};
 use std::fmt::Display;
 use std::hash::{BuildHasher, RandomState};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
@@ -16,10 +20,10 @@ use std::{fs, io};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
-    /// A directory that [`format()`] has prepared.
+    /// The directory that [`prepare`](super::prepare::prepare) or [`format()`] sets up.
     pub directory: PathBuf,
-    /// The `HOST:PORT` of each voter, at which this node asks for the leader. The list does not
-    /// decide who votes. It can be outdated, as long as one of these nodes is still a voter.
+    /// The `HOST:PORT` of each voter, at which this node asks for the leader. After the first start,
+    /// the list does not decide who votes. A formatted node needs only one voter among these nodes.
     pub nodes: Vec<String>,
     /// The least number of records between two snapshots. The default is 10,000.
     pub records_per_snapshot: u32,
@@ -32,6 +36,14 @@ pub struct Config {
     pub max_connections: usize,
     /// The most proposals of this node that have no result yet. The default is 10,000.
     pub max_open_proposals: usize,
+    /// The `HOST:PORT` to listen on, which may be a wildcard such as `0.0.0.0:9093`. By default the
+    /// node listens on the address at which the others reach it, whose name must then resolve.
+    pub listen_address: Option<String>,
+    /// How long a follower does without its leader before it starts an election, and how long a
+    /// request may take. An election has half of that time. Raise it for slow disks or links. The
+    /// default is two seconds, and it can be from 500 ms to a minute. Nodes can differ in it.
+    pub fetch_timeout: Duration,
+    pub(crate) gate: Gate,
     pub(crate) append_linger_ms: u32,
 }
 
@@ -51,8 +63,16 @@ impl Config {
             snapshot_retention: Duration::from_secs(300),
             max_connections: 600,
             max_open_proposals: 10_000,
+            listen_address: None,
+            fetch_timeout: Duration::from_millis(DEFAULT_FETCH_TIMEOUT_MS.into()),
+            gate: Gate::default(),
             append_linger_ms: 0,
         }
+    }
+
+    /// Has `guard` wrap each connection of the node. **Without one, the node admits every peer.**
+    pub fn set_guard(&mut self, guard: impl Guard + 'static) {
+        self.gate = Gate::new(Box::new(guard));
     }
 
     /// Returns the settings of the host, and the addresses of `nodes`.
@@ -66,15 +86,42 @@ impl Config {
                 return Err(invalid(format!("{name} is {value}, but must be at least {least}")));
             }
         }
+        // A leader resigns after one and a half of its timeouts, and any follower's fetch may wait this long.
+        let shortest = Duration::from_millis(MAX_FETCH_WAIT_MS.into());
+        if !(shortest..=IDLE_TIMEOUT).contains(&self.fetch_timeout) {
+            return Err(invalid(format!(
+                "`fetch_timeout` must be from {shortest:?} to {IDLE_TIMEOUT:?}"
+            )));
+        }
+        self.parse_listen_address()?;
         let retention_ms = self.snapshot_retention.as_millis();
         let settings = Settings {
             records_per_snapshot: self.records_per_snapshot,
             snapshot_retention_ms: retention_ms.try_into().map_err(|_| {
                 invalid(format!("`snapshot_retention` must be at most {} ms", u32::MAX))
             })?,
+            fetch_timeout_ms: self.fetch_timeout.as_millis().try_into().map_err(invalid)?,
             append_linger_ms: self.append_linger_ms,
         };
         Ok((settings, self.nodes.iter().map(|it| parse_address(it)).collect::<Result<_, _>>()?))
+    }
+
+    fn parse_listen_address(&self) -> Result<Option<Address>, Error> {
+        let address = self.listen_address.as_deref().map(parse_address).transpose()?;
+        if address.as_ref().is_some_and(|it| it.port == 0) {
+            return Err(invalid("`listen_address` has the port 0, which no peer would know"));
+        }
+        Ok(address)
+    }
+
+    /// Binds each address on which `node` listens.
+    pub(crate) fn bind(&self, node: &DynamicVoter) -> Result<Vec<TcpListener>> {
+        let advertised = || Address { host: node.host().into(), port: node.port() };
+        let Address { host, port } = self.parse_listen_address()?.unwrap_or_else(advertised);
+        let bound = bind_each((&*host, port), TcpListener::bind, TcpListener::local_addr);
+        let bound =
+            bound.map_err(|error| format!("{node} cannot listen on {host}:{port}: {error}"))?;
+        Ok(bound.into_iter().map(|(_, listener)| listener).collect())
     }
 
     /// How many ordinary connections the node serves, and how many spare ones.
@@ -89,8 +136,11 @@ impl Config {
 /// `to_string` and `parse`.
 ///
 /// All nodes of a quorum have one `cluster_id`. **Give each new quorum a new one**, or its nodes and
-/// older ones can mix their logs. The node listens on `address`, a `HOST:PORT`, and the others reach
-/// it there. Each call picks a new directory id, so a node that has lost its disk is no voter.
+/// older ones can mix their logs. The others reach the node at `address`, a `HOST:PORT`. Each call
+/// picks a new directory id, so a node that has lost its disk is no voter.
+///
+/// This is for a quorum that a person sets up. **Never let a program format an empty directory and
+/// bootstrap it by itself**, as [`bootstrap`] explains. [`prepare`](super::prepare::prepare) is for that.
 ///
 /// # Errors
 /// [`ErrorKind::AlreadyFormatted`], [`ErrorKind::InvalidInput`], or a failure of the disk.
@@ -112,15 +162,22 @@ pub fn format(
 /// them, with the same `voters`, before its first start. A node that joins later needs no such call.
 /// Until that start, a further call replaces the voters.
 ///
+/// **Do not let the node with the lowest id call this whenever its directory is empty.** After a lost
+/// disk it would found a second quorum with the same cluster id, and can end with another state than
+/// the others without any error. Use [`prepare`](super::prepare::prepare) for a start without a person.
+///
 /// # Errors
 /// [`ErrorKind::InvalidInput`] if `voters` lacks this node or has an id twice,
 /// [`ErrorKind::NotFormatted`], [`ErrorKind::AlreadyFormatted`] if the node has run before, or a
 /// failure of the disk.
 pub fn bootstrap(directory: impl AsRef<Path>, voters: &[DynamicVoter]) -> Result<(), Error> {
+    bootstrap_disk(&mut open(directory.as_ref())?, voters).map_err(Error::from_boxed)
+}
+
+pub(crate) fn bootstrap_disk(disk: &mut FileDisk, voters: &[DynamicVoter]) -> Result<()> {
     let voters = DynamicVoters::new(voters.iter().cloned()).map_err(invalid)?;
     let voters = voters.to_voter_set(&ListenerName::new(LISTENER));
-    host::bootstrap(&mut open(directory.as_ref())?, voters, SystemClock::new().timestamp())
-        .map_err(Error::from_boxed)
+    host::bootstrap(disk, voters, SystemClock::new().timestamp())
 }
 
 pub(crate) fn open(directory: &Path) -> Result<FileDisk, Error> {
@@ -136,7 +193,7 @@ pub(crate) fn new_random() -> SeededRandom {
     SeededRandom::new(RandomState::new().hash_one(0))
 }
 
-fn parse_address(text: &str) -> Result<Address, Error> {
+pub(crate) fn parse_address(text: &str) -> Result<Address, Error> {
     // The parser would take all before the last address of a list for a scheme, and skip it.
     if text.contains(',') {
         return Err(invalid(format!("{text}: this must be one address")));
@@ -144,6 +201,6 @@ fn parse_address(text: &str) -> Result<Address, Error> {
     text.parse().map_err(|error| invalid(format!("{text}: {error}")))
 }
 
-fn invalid(problem: impl Display) -> Error {
+pub(crate) fn invalid(problem: impl Display) -> Error {
     Error::new(ErrorKind::InvalidInput, problem.to_string())
 }

@@ -2,12 +2,12 @@
 
 use super::calls::Shared;
 use super::client::Client;
-use super::connection::Until;
 use super::error::{ErrorKind, ProposeError};
 use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
 use super::example::state_machine::StateMachine;
 use super::forward::{FORWARD_PREFIX, decode_request};
+use super::guard::Gate;
 use super::host::{Host, Result, bootstrap, format, voter_node};
 use super::listen::accept;
 use super::lookup::{Resolver, look_up};
@@ -17,6 +17,7 @@ use bytes::Bytes;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::voters::VoterSet;
 use kafka_coordination::{Clock, SeededRandom, SystemClock};
+use std::cell::RefCell;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -50,8 +51,8 @@ impl Node {
             let host = Host::start(SETTINGS, &[proxy], state, disk, random, &clock)?;
             let (events, inbox) = mpsc::sync_channel(100);
             let resolver = Resolver::new(Box::new(look_up));
-            let mut server = Server::new(host, clock, events.clone(), resolver);
-            let _listeners = accept(vec![listener], (100, 0), events.clone())?;
+            let mut server = Server::new(host, clock, events.clone(), resolver, Gate::default());
+            let _listeners = accept(vec![listener], (100, 0), events.clone(), Gate::default())?;
             let (shared, timer) = (Arc::clone(&server.shared), Arc::clone(&server.shared));
             thread::spawn(move || timer.keep_time_limits());
             report.send(Self { address, shared: Arc::clone(&shared), events }).unwrap();
@@ -96,21 +97,23 @@ fn start(
     let leader = Node::start(1, address)?;
     let target = leader.address;
     let serve = move |client: TcpStream| -> Result<()> {
-        let server = TcpStream::connect(target)?;
-        let until = |socket| Until(Instant::now() + WAIT, socket);
+        let deadline = || Instant::now() + WAIT;
+        let frames = |stream: TcpStream| Gate::default().wrap(stream.into(), None, deadline());
+        let mut client = frames(client)?;
+        let server = RefCell::new(frames(TcpStream::connect(target)?)?);
         let relay = |frame: &[u8]| {
-            until(&server).write_frame(frame)?;
-            until(&server).read_frame(u32::MAX)
+            server.borrow_mut().write(frame, deadline())?;
+            server.borrow_mut().read(u32::MAX, deadline())
         };
         loop {
-            let frame = until(&client).read_frame(u32::MAX)?;
+            let frame = client.read(u32::MAX, deadline())?;
             let response = if frame.starts_with(FORWARD_PREFIX) {
                 let count = decode_request(&frame, "c")?.unwrap().len();
                 tamper(&frame, count, &|frame| relay(frame).unwrap()).ok_or("it is closed")?
             } else {
                 relay(&frame)?
             };
-            until(&client).write_frame(&response)?;
+            client.write(&response, deadline())?;
         }
     };
     thread::spawn(move || {

@@ -2,6 +2,7 @@
 
 use super::bind::bind_each;
 use super::example::simulation::disk::MemoryDisk;
+use super::guard::Gate;
 use super::host::format;
 use super::listen::accept;
 use super::server::Event;
@@ -97,7 +98,7 @@ fn the_limit_counts_the_connections_of_both_ip_versions() -> io::Result<()> {
     let (addresses, listeners): (Vec<_>, Vec<_>) = bound.into_iter().unzip();
     assert_eq!(addresses, found.map(|it| SocketAddr::new(it.ip(), addresses[0].port())));
     let (events, inbox) = mpsc::sync_channel(1);
-    let _listeners = accept(listeners, (2, 0), events)?;
+    let _listeners = accept(listeners, (2, 0), events, Gate::default())?;
 
     let mut served = Vec::new();
     for address in &addresses {

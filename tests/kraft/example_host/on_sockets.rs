@@ -2,6 +2,7 @@
 
 use super::client::decode_leader;
 use super::connection::Connection;
+use super::guard::Gate;
 use super::route::routes;
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -19,9 +20,14 @@ fn failure(timeout: Duration, peer: fn(&TcpStream)) -> Box<dyn std::error::Error
         socket.read_to_end(&mut Vec::new())
     });
     let start = Instant::now();
-    let error = Connection::open(routes("127.0.0.1", address.port(), &[address]), start + timeout)
-        .err()
-        .unwrap();
+    let error = Connection::open(
+        routes("127.0.0.1", address.port(), &[address]),
+        "127.0.0.1",
+        &Gate::default(),
+        start + timeout,
+    )
+    .err()
+    .unwrap();
     assert!(start.elapsed() < timeout + Duration::from_secs(10), "{error}");
     error
 }

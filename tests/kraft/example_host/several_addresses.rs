@@ -9,11 +9,12 @@ mod silent;
 use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
 use super::example::state_machine::StateMachine;
+use super::guard::Gate;
 use super::host::{self, Disk, Host, Result, bootstrap, format, voter_node};
 use super::listen::accept;
 use super::lookup::Resolver;
 use super::server::Server;
-use super::{connection, error, route};
+use super::{connection, error, guard, route};
 use client::Client;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::voters::VoterSet;
@@ -73,8 +74,8 @@ impl Node {
             let host = Host::start(SETTINGS, &[name], state, disk.clone(), random, &clock)?;
             let (events, inbox) = mpsc::sync_channel(1);
             let resolver = Resolver::new(Box::new(lookup::look_up));
-            let mut server = Server::new(host, clock, events.clone(), resolver);
-            let _listeners = accept(vec![listener], (100, 0), events)?;
+            let mut server = Server::new(host, clock, events.clone(), resolver, Gate::default());
+            let _listeners = accept(vec![listener], (100, 0), events, Gate::default())?;
             loop {
                 server.turn(&inbox)?;
                 sender.send(disk.synced_end_offset()?)?;
@@ -128,7 +129,10 @@ fn a_client_follows_a_node_to_a_leader_that_it_does_not_know() -> Result<()> {
     // The frame of a command would not show that it is meant for another cluster.
     let only_once = |_: &str| false;
     let nodes = ["hint.test:1".parse()?];
-    let refusal = Client::of_cluster(&nodes, "other", only_once).send(b"create b").unwrap_err();
+    let refusal =
+        Client::of_cluster(&nodes, "other", Gate::default(), Duration::from_secs(2), only_once)
+            .send(b"create b")
+            .unwrap_err();
     assert!(refusal.to_string().contains("another cluster"), "{refusal}");
     assert_eq!(Client::new(&nodes).send(b"list")?, "a");
     Ok(())

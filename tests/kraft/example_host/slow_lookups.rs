@@ -4,6 +4,7 @@ use super::client::Client;
 use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
 use super::example::state_machine::StateMachine;
+use super::guard::Gate;
 use super::host::{Host, Result, bootstrap, format, voter_node};
 use super::listen::accept;
 use super::lookup::Resolver;
@@ -45,8 +46,8 @@ fn run_voter(
         Ok(local(to.port))
     }));
     let (events, inbox) = mpsc::sync_channel(1);
-    let mut server = Server::new(host, clock, events.clone(), resolver);
-    let _listeners = accept(vec![listener], (100, 0), events)?;
+    let mut server = Server::new(host, clock, events.clone(), resolver, Gate::default());
+    let _listeners = accept(vec![listener], (100, 0), events, Gate::default())?;
     while !is_done.load(Ordering::Relaxed) {
         server.turn(&inbox)?;
     }

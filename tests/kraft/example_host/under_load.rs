@@ -5,6 +5,7 @@ use super::connection::MAX_REQUEST_BYTES;
 use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
 use super::example::state_machine::StateMachine;
+use super::guard::Gate;
 use super::host::{Disk, Host, Outcome, Result, Settings, bootstrap, format, voter_node};
 use super::listen::accept;
 use super::lookup::{Resolver, look_up};
@@ -38,7 +39,7 @@ fn start(
     let settings = Settings { append_linger_ms: 0, records_per_snapshot: u32::MAX, ..SETTINGS };
     let (state, random) = (StateMachine::default(), SeededRandom::new(0));
     let host = Host::start(settings, &[voter.parse()?], state, disk.clone(), random, &clock)?;
-    Ok(Server::new(host, clock, events, Resolver::new(Box::new(look_up))))
+    Ok(Server::new(host, clock, events, Resolver::new(Box::new(look_up)), Gate::default()))
 }
 
 fn largest_batch_bytes(disk: &MemoryDisk) -> usize {
@@ -67,14 +68,14 @@ fn burst(command_count: usize, frame_bytes: usize) -> Result<Burst> {
         let command = [COMMAND_PREFIX, format!("create {name}").as_bytes()].concat();
         let mut frame = vec![0; frame_bytes];
         frame[..command.len()].copy_from_slice(&command);
-        events.send(Event::Request(frame.into(), respond.clone()))?;
+        events.send(Event::Request(frame.into(), respond.clone())).unwrap();
     }
     let mut received = Vec::new();
     while received.len() < command_count {
         server.turn(&inbox)?;
         received.extend(responses.try_iter());
         // An invalid request spares the next turn its wait for an event.
-        events.send(Event::Request("".into(), respond.clone()))?;
+        events.send(Event::Request("".into(), respond.clone())).unwrap();
     }
     let created = encode_outcome(&Outcome::Applied("created".into()));
     assert!(received.iter().all(|response| *response == created));
@@ -119,7 +120,7 @@ fn a_log_with_a_batch_of_8_mib_replicates() -> Result<()> {
     disk.sync_log()?;
     disk.store_synced_end_offset(batch.last_offset + 1)?;
     let mut leader = start(&disk, &address, events.clone())?;
-    let _listeners = accept(vec![listener], (100, 0), events)?;
+    let _listeners = accept(vec![listener], (100, 0), events, Gate::default())?;
 
     let follower = thread::spawn(move || -> Result<()> {
         let mut disk = MemoryDisk::new(0);

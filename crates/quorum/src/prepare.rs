@@ -1,0 +1,240 @@
+//! A first start without an operator.
+//!
+//! The cluster id ends with the directory id of one node, the *founder*. Only that directory ever
+//! gets a bootstrap checkpoint, so two quorums never share a cluster id. It gets it once each listed
+//! node has stored that id, so no second quorum is founded while one of those disks is left.
+
+use super::calls::WARNING_INTERVAL;
+use super::connection::Connection;
+use super::error::{Error, ErrorKind};
+use super::files::FileDisk;
+use super::host::{self, Disk, Identity, Result};
+use super::listen::{Listeners, accept};
+use super::lookup::look_up;
+use super::pending::lock;
+use super::route::routes;
+use super::server::{Event, IDENTIFY, MAX_EVENTS};
+use super::setup::{Config, bootstrap_disk, invalid, new_random, open, parse_address};
+use bytes::Bytes;
+use kafka_coordination::kraft::format::{Address, DynamicVoter};
+use kafka_coordination::kraft::voters::DirectoryId;
+use std::sync::{Arc, Mutex, mpsc};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+const ROUND_PAUSE: Duration = Duration::from_millis(200);
+
+/// Formats an empty directory together with the other `Config::nodes`, and returns the cluster id.
+/// Call it before each [`Node::start`](super::node::Node::start). It blocks, but returns at once
+/// after that node's first start.
+///
+/// The others reach this node at `address`, which `Config::nodes` has in the same spelling. The node
+/// takes the cluster id of any listed node whose quorum has this `name`. If **all** listed nodes run
+/// and none is formatted, they become the voters of a new quorum, whose cluster id is `name`, a dot
+/// and a random part. So **each list must name all voters**, or its nodes can found a second quorum.
+///
+/// The call can outlast `timeout` by one request to each listed node.
+///
+/// # Errors
+/// [`ErrorKind::TimedOut`], which says for which node it waits. Call it again then.
+/// [`ErrorKind::InvalidInput`], also if the directory has another node id, address or name. Or a
+/// failure of the disk.
+pub fn prepare(
+    config: &Config,
+    name: &str,
+    node_id: i32,
+    address: &str,
+    timeout: Duration,
+) -> Result<String, Error> {
+    let (_, mut peers) = config.validate()?;
+    let address = parse_address(address)?;
+    let is_listed = peers.contains(&address);
+    peers.retain(|it| *it != address);
+    let directory_id = DirectoryId::random(&mut new_random());
+    let node = DynamicVoter::new(node_id, address.host, address.port, directory_id);
+    let node = node.map_err(invalid)?;
+    Preparation { config, name, node, peers, is_listed }.run(timeout).map_err(Error::from_boxed)
+}
+
+/// Whether this is a founder without its checkpoint. One that has had it always keeps a snapshot.
+pub(crate) fn awaits_bootstrap(own: &Identity, disk: &FileDisk) -> Result<bool> {
+    Ok(own.cluster_id.ends_with(&format!(".{}", own.node.directory_id()))
+        && disk.snapshots().is_empty()
+        && disk.synced_end_offset()? == 0)
+}
+
+struct Preparation<'a> {
+    config: &'a Config,
+    name: &'a str,
+    /// With the directory id that it gets if it is not formatted yet.
+    node: DynamicVoter,
+    peers: Vec<Address>,
+    is_listed: bool,
+}
+
+/// What a node says of itself.
+enum Peer {
+    Unformatted(i32),
+    Formatted(Identity),
+}
+
+/// What follows from the responses of one round.
+enum Step {
+    Format { cluster_id: String },
+    Bootstrap(Vec<DynamicVoter>),
+    Wait(String),
+}
+
+impl Preparation<'_> {
+    fn run(&self, timeout: Duration) -> Result<String> {
+        fs::create_dir_all(&self.config.directory)?;
+        let mut disk = open(&self.config.directory)?;
+        host::check_not_diverged(&disk)?;
+        let started_at = Instant::now();
+        let mut warned_at = started_at;
+        let response = Arc::new(Mutex::new(Bytes::new()));
+        let mut listeners = None;
+        loop {
+            let own = disk.identity()?;
+            if let Some(own) = &own {
+                self.check_is_own(own)?;
+                if !awaits_bootstrap(own, &disk)? {
+                    return Ok(own.cluster_id.clone());
+                }
+            }
+            let unformatted = || format!("{}\n", self.node.node_id());
+            *lock(&response) = own.as_ref().map_or_else(unformatted, Identity::to_string).into();
+            // The node's own name may not resolve yet.
+            let step = match listeners.take().map_or_else(|| self.listen(&response), Ok) {
+                Ok(listening) => {
+                    listeners = Some(listening);
+                    self.next_step(own)
+                }
+                Err(error) => Step::Wait(error.to_string()),
+            };
+            match step {
+                Step::Format { cluster_id } => {
+                    tracing::info!(cluster_id, "the empty directory is formatted");
+                    let node = self.node.clone();
+                    host::store_new_identity(&mut disk, &Identity { cluster_id, node })?;
+                }
+                Step::Bootstrap(voters) => bootstrap_disk(&mut disk, &voters)?,
+                Step::Wait(obstacle) => {
+                    let text = format!("the first start waits: {obstacle}");
+                    // The peers ask meanwhile, also if each call has a short time limit.
+                    thread::sleep(ROUND_PAUSE);
+                    if started_at.elapsed() >= timeout {
+                        return Err(Error::new(ErrorKind::TimedOut, text).into());
+                    }
+                    if warned_at.elapsed() >= WARNING_INTERVAL {
+                        warned_at = Instant::now();
+                        tracing::warn!("{text}");
+                    }
+                }
+            }
+        }
+    }
+
+    fn check_is_own(&self, Identity { cluster_id, node }: &Identity) -> Result<(), Error> {
+        let place = |it: &DynamicVoter| (it.node_id(), it.host().to_owned(), it.port());
+        if place(node) == place(&self.node) && self.has_name(cluster_id) {
+            return Ok(());
+        }
+        Err(invalid(format!("the directory is that of {node} in the cluster {cluster_id}")))
+    }
+
+    /// Asks each peer once. A peer that is silent never counts as unformatted.
+    fn next_step(&self, own: Option<Identity>) -> Step {
+        let (mut unformatted, mut formatted) = (Vec::new(), Vec::new());
+        let (mut states, mut obstacles) = (Vec::new(), Vec::new());
+        for peer @ Address { host, port } in &self.peers {
+            match self.ask(peer) {
+                Ok(Peer::Unformatted(id)) => {
+                    states.push(format!("{host}:{port} is node {id}, and is not formatted"));
+                    unformatted.push(id);
+                }
+                Ok(Peer::Formatted(it)) => {
+                    let state = format!("{host}:{port} has the cluster id {}", it.cluster_id);
+                    if self.has_name(&it.cluster_id) {
+                        states.push(state);
+                        formatted.push(it);
+                    } else {
+                        obstacles.push(format!("{state}, which has another name"));
+                    }
+                }
+                Err(error) => obstacles.push(format!(
+                    "{host}:{port} is down, refuses this node, or runs an older release: {error}"
+                )),
+            }
+        }
+        if !self.is_listed {
+            obstacles.push("`nodes` lacks the address of this node".into());
+        }
+        let are_all = |count| self.is_listed && count == self.peers.len();
+        let all_have = |id: &str| formatted.iter().all(|it| it.cluster_id == id);
+        match (own, formatted.first()) {
+            // While one of these disks is left, no node finds all of them unformatted.
+            (Some(own), _) if are_all(formatted.len()) && all_have(&own.cluster_id) => {
+                Step::Bootstrap(formatted.into_iter().chain([own]).map(|it| it.node).collect())
+            }
+            (None, Some(first)) if all_have(&first.cluster_id) => {
+                Step::Format { cluster_id: first.cluster_id.clone() }
+            }
+            (None, None)
+                if are_all(unformatted.len()) && self.is_founder_among(&mut unformatted) =>
+            {
+                Step::Format { cluster_id: format!("{}.{}", self.name, self.node.directory_id()) }
+            }
+            _ if obstacles.is_empty() => Step::Wait(format!(
+                "the lowest node id founds the quorum if all ids differ, and the others must take \
+                 its cluster id. This is node {}; {}",
+                self.node.node_id(),
+                states.join("; ")
+            )),
+            _ => Step::Wait(obstacles.join("; ")),
+        }
+    }
+
+    /// A repeated id would be stored, and the bootstrap would then fail for ever.
+    fn is_founder_among(&self, ids: &mut [i32]) -> bool {
+        ids.sort_unstable();
+        [self.node.node_id()].iter().chain(&*ids).is_sorted_by(|a, b| a < b)
+    }
+
+    /// A quorum that was formatted by hand has the bare name.
+    fn has_name(&self, cluster_id: &str) -> bool {
+        let is_founded =
+            |(name, id): (&str, &str)| name == self.name && id.parse::<DirectoryId>().is_ok();
+        cluster_id == self.name || cluster_id.rsplit_once('.').is_some_and(is_founded)
+    }
+
+    fn ask(&self, peer: &Address) -> Result<Peer> {
+        let routes = routes(&peer.host, peer.port, &look_up(peer)?);
+        let deadline = Instant::now() + self.config.fetch_timeout;
+        let mut connection = Connection::connect(routes, &peer.host, &self.config.gate, deadline)?;
+        let response = connection.exchange(IDENTIFY, deadline)?;
+        connection.route.works = true;
+        let text = str::from_utf8(&response)?;
+        Ok(match text.strip_suffix('\n').and_then(|id| id.parse().ok()) {
+            Some(id) => Peer::Unformatted(id),
+            None => Peer::Formatted(text.parse()?),
+        })
+    }
+
+    /// Any other request closes its connection.
+    fn listen(&self, response: &Arc<Mutex<Bytes>>) -> Result<Listeners> {
+        let bound = self.config.bind(&self.node)?;
+        let response = Arc::clone(response);
+        let (events, inbox) = mpsc::sync_channel(MAX_EVENTS);
+        thread::Builder::new().name("quorum-prepare".into()).spawn(move || {
+            for event in inbox {
+                if let Event::Request(frame, respond) = event
+                    && frame == IDENTIFY
+                {
+                    let _is_closed = respond.send(lock(&response).clone());
+                }
+            }
+        })?;
+        Ok(accept(bound, self.config.connection_limits(), events, self.config.gate.clone())?)
+    }
+}
