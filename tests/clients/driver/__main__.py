@@ -13,6 +13,7 @@ from pathlib import Path
 
 import addresses
 import broker_layer
+import catalog
 import check
 import command_line
 import compatibility
@@ -51,6 +52,7 @@ from client_report import ClientReport
 from kafka import KafkaNode
 from kinds import ALL_KINDS, CONFLUENT, FRANZ_GO, JAVA, KAFKA_GO, KAFKA_PYTHON, KCAT, KINDS, OLD_KINDS, WORK, Kind
 from launcher import Launcher
+from listing import add_list_option, print_list
 from logs import check_logs, forget_logs
 from process import Died, kill_all
 from programs import Missing, build, limit
@@ -76,6 +78,8 @@ IN_EACH_TURN = (
 
 def main():
     options = arguments()
+    if options.list:
+        return print_list(catalog.DESCRIPTIONS, partial(catalog.is_selected, prefixes=options.only.split(",")))
     limit(RUN_SECONDS)
     report = ClientReport()
     shutil.rmtree(LOGS, ignore_errors=True)
@@ -98,6 +102,7 @@ def main():
 
     def run_scenario(name, steps, *parameters, flags=(), start=example, by_default=True):
         """Runs the steps against a new broker. An exception counts as one failure of the scenario."""
+        assert catalog.key_of(name), f"`--list` lacks {name}"
         offered.add(name)
         # The turn is dealt first, so that `--only` moves no scenario to another one.
         is_dealt = not name.startswith((*IN_EACH_TURN, check.PREFIX))
@@ -348,6 +353,7 @@ def arguments():
     parser.add_argument("--program", metavar="PATH", help="a broker that is built already")
     parser.add_argument("--record", action="store_true", help="record Kafka's results in `tools` and the situations")
     parser.add_argument("--outcomes", metavar="FILE", help="where to write the result of each check, as JSON")
+    add_list_option(parser)
     add_turn_option(parser)
     options = parser.parse_args()
     if unknown := set(options.clients) - set(names):

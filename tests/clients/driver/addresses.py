@@ -62,6 +62,9 @@ class Machine:
 
 
 def run_scenarios(run_scenario: Callable[..., None], kinds: Iterable[Kind], broker: Path) -> None:
+    """Java's client and kafka-python on `[::1]`, and on a name with both IP versions, as are two quorums. It needs `cc`
+    and `::1`.
+    """
     if clients := [kind for kind in kinds if kind in (JAVA, KAFKA_PYTHON)]:
         run_scenario("addresses-name", on_name, clients, broker, flags=["localhost"], start=Machine)
         run_scenario("addresses-ipv6", on_ipv6, clients, broker, flags=["[::1]"], start=Machine)

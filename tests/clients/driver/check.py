@@ -189,7 +189,10 @@ def cluster(path: Path, log: Path) -> Subject:
 
 
 def run_scenarios(run_scenario: Callable[..., None], path: Path, turn: int | None, *, has_kafka: bool) -> None:
-    """`path` is that of the example broker."""
+    """`kafka-coordination-check` passes on each example broker, with only the skips that `check.py` lists. Turn 1 also
+    runs it on Kafka, and on a cluster of three.
+    """
+    # `path` is that of the example broker.
     starts = {
         "broker": partial(broker, path),
         "diskless": on_directory,

@@ -18,7 +18,10 @@ SECONDS = 60
 
 
 def command_line(report: Report, broker: Broker, launcher: Launcher, program: Path) -> None:
-    """The broker runs on WORK/data, with a topic `demo` of three partitions."""
+    """Without a client: the broker's exit codes, errors, log lines and last counters.
+
+    The broker runs on WORK/data, with a topic `demo` of three partitions.
+    """
 
     def check(what: str, pattern: str, text: str, holds: bool = True) -> None:
         report.check(what, bool(re.search(pattern, text)) == holds, text)

@@ -15,6 +15,11 @@ TIMEOUT_SECONDS = 60
 
 
 def compatibility(report: Report, broker: Broker, launcher: Launcher, kind: Kind) -> None:
+    """For the older clients, and for the newest Java client and confluent-kafka: it produces with gzip, snappy, LZ4 and
+    zstd (kafkajs has gzip only), and the driver reads the codec of each stored batch. It consumes the records in a
+    group, and a second member resumes at the committed offsets. It commits, aborts and commits a transaction, and reads
+    exactly the committed ones.
+    """
     name, client = kind.name, launcher(kind)
     codecs = ["gzip"] if kind == KAFKAJS else ["gzip", "snappy", "lz4", "zstd"]
     written = [Batch(f"{codec}-{name}", 1, 0, RECORDS, codec) for codec in codecs]

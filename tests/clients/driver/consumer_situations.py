@@ -53,6 +53,10 @@ def catch_up(launcher: Launcher, application: Application) -> Outcome:
 
 
 def compacted(node: Node, launcher: Launcher, variants: list[Variant], mode: str) -> list[Outcome]:
+    """A group reads a compacted topic. One idempotent producer of confluent-kafka has written it, with a tombstone, and
+    with 67 batches of one key near its end. In `compacted-txn` the producer is transactional, and has aborted one of
+    its four transactions.
+    """
     steps, kept = COMPACTIONS[mode]
 
     def run(variant: Variant) -> Outcome:
@@ -128,7 +132,9 @@ class Groups:
 
 
 def epoch_zero(node: Node, launcher: Launcher, variants: list[Variant]) -> list[Outcome]:
-    """One group starts before a restart, and one after it."""
+    """Two groups have an offset that was committed with the leader epoch 0. One starts before a restart of the broker,
+    and one after it.
+    """
     groups = Groups(node, launcher, variants, ("before", "after"))
     groups.write()
     groups.commit("before", 0)
@@ -139,7 +145,9 @@ def epoch_zero(node: Node, launcher: Launcher, variants: list[Variant]) -> list[
 
 
 def old_epoch(node: Node, launcher: Launcher, variants: list[Variant]) -> list[Outcome]:
-    """One group's offset is from before a restart, like its epoch. Only the epoch of the other is."""
+    """Two groups start after a restart, at offsets that were committed with the epoch from before it. The offset of one
+    is from after the restart.
+    """
     groups = Groups(node, launcher, variants, ("before", "after"))
     groups.write()
     epoch = groups.leader_epoch()
@@ -151,7 +159,9 @@ def old_epoch(node: Node, launcher: Launcher, variants: list[Variant]) -> list[O
 
 
 def expired(node: Node, launcher: Launcher, variants: list[Variant]) -> list[Outcome]:
-    """The group's offset is below the log start offset, which is from before a restart."""
+    """Retention has deleted the records at a group's offset. The group starts after a restart, so the earliest offset
+    is from an earlier epoch.
+    """
     groups = Groups(node, launcher, variants, ("behind",))
     groups.write()
     groups.commit("behind", groups.leader_epoch())

@@ -195,7 +195,11 @@ class Brokers:
 
 
 def takeovers(report: Report, brokers: Brokers, launcher: Launcher, kinds: Iterable[Kind]) -> None:
-    """Each takeover runs while all clients write, copy, abort and commit."""
+    """For the Java client and confluent-kafka at once: `diskless` on MinIO, which must be on the `PATH` (conda-forge's
+    `minio-server`). One put in ten gets an error, half of them after they were stored. Ten takeovers, three after a
+    kill, interrupt the clients while they write, copy, abort and commit. Each input is in the committed output once.
+    Wrong keys, buckets and endpoints end a start.
+    """
     pipelines = {kind: Pipeline(launcher, kind, prefix=f"{kind.name}-") for kind in kinds}
     ended = []
     with ThreadPoolExecutor() as threads:

@@ -1,4 +1,8 @@
-"""More records at once than the queue of `crates/diskless` holds: kcat reads each delivered one once, in order."""
+"""More records at once than the queue of `crates/diskless` holds.
+
+The broker has its defaults. 40 idempotent producers each send two records of 900 KB to each of five partitions, 360 MB
+at once, three times. kcat must read each record once and in order. It needs 1.1 GB of disk.
+"""
 
 import argparse
 import shutil
@@ -24,7 +28,9 @@ def lines_of(*words: object) -> list[str]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="tests/clients/diskless-burst", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="tests/clients/diskless-burst", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--program", type=Path, metavar="PATH", help="a broker that is built already")
     program = parser.parse_args().program or build("diskless", "s3")
     limit(RUN_SECONDS)

@@ -1,4 +1,38 @@
-"""A steady load on `crates/diskless`, with retention and takeovers: each record once, in a store of level size."""
+"""A steady load on `crates/diskless`, with retention and takeovers: each record once, in a store of level size.
+
+The broker runs as in the scenario `diskless-s3`. Every ten seconds the Java client and confluent-kafka each write 1,200
+records idempotently, and copy them in transactions, of which one in three aborts. Ten takeovers, three after a kill,
+are spread over the run. A consumer of each client must read each input and each committed output once and in order. The
+store is sampled every two seconds. After twice the retention, its mean objects and bytes in three periods may differ by
+a fifth. That needs a machine that keeps the rate, so the run prints by how much its rounds were late. A run of a few
+minutes is uneven too: a new broker deletes nothing before its first checkpoint. The samples and the logs are in
+`tests/clients/.work/soak`.
+
+A run with `--streams` has the same store, failed puts, lost responses, takeovers and check of the store's size. The
+broker has `--compact` and no retention of its own. One instance of a word count (`Words.java`) runs with
+`exactly_once_v2` and without a cache, so each update of a count is a record of its changelog and of its output.
+
+Each line of the input counts a fruit and a number, or deletes a number's count. The changelog and the output are
+compacted, with a `delete.retention.ms` of one minute. A busy topic has a short retention, so the broker must copy the
+other batches out of its puts. `word_count.py` and `diskless_soak.py` have the rates and configs.
+
+The application is restored after 40 % of the run, and during a takeover after 75 %. The driver pauses it (SIGSTOP)
+until `kafka-transactions` shows an open transaction in the changelog, and then kills it. The next instance has an empty
+state directory. The input waits until that one runs, and then has each number once, so a count that was lost or revived
+shows in its next update. The run checks the following:
+
+- A `read_committed` consumer gets exactly the updates that follow from the delivered lines, in the order of each word.
+- Each restore reads all partitions of the changelog from offset 0, and finds fewer than half of the records that were
+  committed to it.
+- At the end, a new consumer finds fewer records in the output than were written. They have each word's last count, and
+  no deleted one.
+- `kafka-topics` shows a retention, or compaction with that `delete.retention.ms`, for each topic.
+- Each record of the busy topic is delivered and read. Its Java consumer has the default configs, so it may read the
+  last seconds again after a takeover.
+
+Without `--compact` on the broker, the restores read every record, and both the objects and the bytes fail the check of
+the size within five minutes.
+"""
 
 import argparse
 import os
@@ -231,7 +265,9 @@ def check_level(report: Report, samples: list[Sample]) -> None:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="tests/clients/diskless-soak", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="tests/clients/diskless-soak", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("minutes", type=int, nargs="?", default=30, metavar="MINUTES", help="of the load (30)")
     parser.add_argument("--retention", type=int, default=120, metavar="SECONDS", help="of the records (120)")
     parser.add_argument("--streams", action="store_true", help="Kafka Streams on compacted topics, and a busy topic")

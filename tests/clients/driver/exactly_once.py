@@ -15,7 +15,13 @@ TRANSACTIONS = 20
 
 
 def idempotent(report, broker, launcher, kinds, count):
-    """All clients write `count` records to each partition, while responses are lost and the broker is killed."""
+    """All clients at once, five requests in flight, each write `count` records (`--records`) to each of 2 partitions.
+    Of the responses to produce requests 5 % are lost: the batches are stored, and the connection is closed instead. In
+    the middle, while second halves are being sent, the broker is killed and started again on its data. Each client then
+    reads what it wrote: each record once and in order, at the expected offset. The broker's counters must show for each
+    client that retried batches were deduplicated, before the kill or after, and that the restarted broker loaded
+    snapshots and read the logs after them.
+    """
     clients = [launcher(kind) for kind in kinds]
     batches = [Batch(f"idempotent-{kind.name}", PARTITIONS, 0, PARTITIONS * count, kind.name) for kind in kinds]
     halves = [halved(batch) for batch in batches]
@@ -78,7 +84,11 @@ def await_appended(broker, counts):
 
 
 def transactions(report, broker, launcher, kinds):
-    """Each client commits, aborts, and is fenced by a new producer with its transactional id. All read the result."""
+    """With the faults of `idempotent`: each client ends 20 transactions, two of three by committing, and leaves one
+    open. A `read_committed` consumer of each client gets exactly the records of all committed transactions. The broker
+    is killed and started again; the open transactions are committed and are read too. Then a second producer of the
+    same transactional id fences the first one during a transaction, which is never read.
+    """
     clients = {kind: launcher(kind) for kind in kinds}
     topics = {kind: f"transactions-{kind.name}" for kind in kinds}
     committed, written = defaultdict(list), defaultdict(int)

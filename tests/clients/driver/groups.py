@@ -22,7 +22,11 @@ class Grown(Batch):
 
 
 def classic(report, broker, launcher, kind):
-    """Two members consume each record once. One leaves and the other takes over; a new member resumes afterwards."""
+    """For each client with its defaults: two members share 12 partitions, six each, and consume each record once; one
+    leaves and the other takes over, a third joins, all leave, and a later member resumes at the committed offsets. The
+    third member of the Java client and of confluent-kafka subscribes to a pattern, which the client matches. The group
+    leader computes the assignment; the broker only coordinates.
+    """
     name, client = kind.name, launcher(kind)
     topic = f"shared-{name}"
     client.do("create", topic, 12)
@@ -56,7 +60,11 @@ def classic(report, broker, launcher, kind):
 
 
 def consumer_protocol(report, broker, launcher, kind):
-    """Server-side assignment (KIP-848), including partitions added to a topic and topics added to a subscription."""
+    """For the Java client and confluent-kafka with `group.protocol=consumer`: the broker assigns (KIP-848). Two members
+    get partitions that are added to their topic, and a topic that they subscribed to before it existed, with their next
+    heartbeats, each with one group epoch bump; a topic without subscribers causes no bump. A regular expression is
+    matched by the broker.
+    """
     name, client = kind.name, launcher(kind)
     first, second = f"next-{name}", f"more-{name}"
     client.do("create", first, 4)

@@ -130,7 +130,11 @@ def frame(peer):
 
 
 def exactly_once(report, host, launcher, kinds, restarts):
-    """Each client writes and reads its own topic. With `restarts`, the host is killed halfway through the writes."""
+    """The two small brokers that add `fetch` and `producer` to their own code (`examples/memory.rs`,
+    `examples/objects`). Each client but franz-go, which leaves the creation of topics to the application, writes 6,000
+    records through a proxy that loses one of seven responses, and reads each of them once and in order. `objects` is
+    killed in between.
+    """
     proxy = host.proxy
     for kind in kinds:
         client = launcher(kind)

@@ -39,6 +39,10 @@ class TestBroker:
 
 
 def faults(report: Report, broker: TestBroker, launcher: Launcher) -> None:
+    """For the Java client, on the second listener of the test broker: an idempotent producer meets each fault, a
+    restart and a failing storage, and a group's requests fail once each. Each record is read once and in order. A moved
+    clock aborts a transaction, and `transform` follows.
+    """
     client = launcher(JAVA)
     orders = Batch("orders", 1, 0, 2000, "order")
     broker.do("create", orders.topic, orders.partitions)
@@ -93,7 +97,7 @@ def expire_transaction(report: Report, broker: TestBroker, client: Client) -> No
 
 
 def login(report: Report, broker: TestBroker, launcher: Launcher) -> None:
-    """`kafka-topics` creates a topic with each password."""
+    """`kafka-topics` tries to create a topic with each password, and needs the right one."""
 
     def topics(password: str, *arguments: str) -> Process:
         config = launcher.log(password).with_suffix(".properties")

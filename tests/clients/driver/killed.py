@@ -32,7 +32,10 @@ class Console:
 
 
 def killed(report, broker, launcher, kinds):
-    """The console consumer and a member of each client keep consuming after the broker is killed."""
+    """Kafka's console consumer, with `--include 'later.*'` and `group.protocol=consumer`, starts before a matching
+    topic exists, and gets it later. A member of each client joins a group of its own, and one of confluent-kafka with
+    `group.protocol=consumer` too. Then the broker is killed and started again on its data; all consumers continue.
+    """
     console, client = Console(launcher, "later.*"), launcher(JAVA)
     await_member(broker)
     first = Batch("later-1", 4, 0, 400, "first")

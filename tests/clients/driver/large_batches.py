@@ -26,6 +26,9 @@ def document() -> bytes:
 
 
 def large_batches(report: Report, broker: Broker, _launcher: Launcher, client_command: list[str]) -> None:
+    """For kcat: it reads batches of several blocks that the broker has recompressed with each codec, and that
+    compaction has rewritten.
+    """
     def kcat(topic: str, *arguments: str, lines: bytes = b"") -> bytes:
         # The client's command sets the library path, runs a script, and ends with kcat's path.
         command = [*client_command[:2], client_command[-1], "-b", broker.address, "-t", topic, "-K:", *arguments]

@@ -33,7 +33,10 @@ def long_id(number: int) -> str:
 
 
 def transactional_ids(report: Report, broker: Broker | Example, launcher: Launcher, option: str) -> None:
-    """The broker has about 1 MiB for transactions, which `option` sets."""
+    """Without a client: the broker names its option before it refuses a transactional id.
+
+    The broker has about 1 MiB for transactions, which `option` sets.
+    """
     log = launcher.log("broker")
     stored.find_transaction_coordinator(broker.address)
     with stored.connect(broker.address) as connection:
@@ -52,7 +55,7 @@ def transactional_ids(report: Report, broker: Broker | Example, launcher: Launch
 
 
 def transaction_timeout(report: Report, example: Example, _: Launcher) -> None:
-    """Flink asks for an hour."""
+    """Without a client: `diskless` takes a longer transaction timeout only with its flag. Flink asks for an hour."""
     for flags, expected in (((), INVALID_TRANSACTION_TIMEOUT), ((f"--transaction-max-timeout-ms={HOUR_MS}",), 0)):
         example.crash()
         example.start(*flags)
@@ -62,7 +65,9 @@ def transaction_timeout(report: Report, example: Example, _: Launcher) -> None:
 
 
 def surroundings(report: Report, example: Example, launcher: Launcher) -> None:
-    """The example starts after a crash, with few descriptors and with its output on a full disk."""
+    """Without a client: `diskless` and `exactly_once.rs` start after a crash. They go on with their output on a full
+    disk, and with more connections than descriptors.
+    """
     is_one_file = example.name == "exactly-once"
     if is_one_file:
         stored.send_unknown_api(example.address)

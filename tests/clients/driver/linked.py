@@ -298,10 +298,18 @@ def side_by_side(
 
 
 def run_scenarios(run_scenario: Callable[..., None], installed: Collection[Kind], is_selected: bool) -> None:
-    """The older franz-go needs a build of its own, so it takes part only if `--only` has selected the scenario."""
+    """Idempotent producers of Java, confluent-kafka and franz-go write to `tests/clients/host`, which runs the code of
+    the guide to `producer` or the `broker` layer. A write's outcome is unknown, or its leader or its response is lost,
+    and the record's deadline passes. Or one of two topics is deleted, returns, or appears between two pipelined
+    batches. No acknowledged record is lost, repeated or reordered, and the other topic pauses for at most two seconds.
+    Time in which a second producer is held up too does not count, so that a loaded machine passes. Only
+    `linked-deleted-guide` runs by default. `--only linked` runs all, and adds franz-go 1.22.0, which is expected to
+    lose a record after a lost leader or response.
+    """
     kinds = [kind for kind in PATIENT if kind in installed]
     if not kinds:
         return
+    # The older franz-go needs a build of its own, so it takes part only if `--only` has selected the scenario.
     if FRANZ_GO in kinds and is_selected:
         kinds.append(OLD_FRANZ_GO)
     # The way to write makes no difference to a topic that is missing.

@@ -27,7 +27,9 @@ def producers(tools: Tools, topic: str, partition: int) -> list[dict[str, str]]:
 
 
 def transactions(report: Report, example: Example, launcher: Launcher) -> None:
-    """An open transaction is described, is not taken for a hanging one, and can be aborted."""
+    """`kafka-transactions` describes the producer of an open transaction, does not take it for a hanging one, and
+    aborts it. `kafka-log-dirs` has the sizes of the partitions.
+    """
     tools, client = Tools(launcher), launcher(JAVA)
     client.do("create", "paid", 2)
     client.do("open", "payments")
@@ -53,7 +55,9 @@ def transactions(report: Report, example: Example, launcher: Launcher) -> None:
 
 
 def retention(report: Report, brokers: diskless.Brokers, launcher: Launcher) -> None:
-    """`kafka-configs` lowers the retention of one topic, which also holds for the next owner of the store."""
+    """`kafka-configs --alter` lowers the retention of one topic on `diskless`. Its records are deleted, also those that
+    are written after a takeover, and `kafka-log-dirs` shows that. Another topic keeps its records.
+    """
     tools, client = Tools(launcher), launcher(JAVA)
 
     def start_offset(topic: str) -> int:

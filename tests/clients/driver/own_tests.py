@@ -40,6 +40,9 @@ def run(report: ClientReport, launcher: Launcher, tests: tuple[str, ...]) -> dic
 
 
 def franz_go(report, broker, launcher):
+    """franz-go's own `TestGroupETL` and `TestTxnEtl`, each with six balancers. Three groups in a row, whose members
+    join and leave, pass records on; in the second test they do it in transactions.
+    """
     passed = sum(has_passed for test, has_passed in run(report, launcher, TESTS).items() if "/" in test)
     expected = len(TESTS) * BALANCERS
     report.check(f"franz-go: {expected} tests of its own", passed == expected, passed)

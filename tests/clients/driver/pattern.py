@@ -9,6 +9,9 @@ SHORT_INTERVALS["consumer"] = SHORT_INTERVALS["classic"][:1]
 
 
 def pattern(report, broker, launcher, kind):
+    """For confluent-kafka with both protocols: a member subscribes to a pattern that no topic matches yet, gets new
+    topics, and revokes one that is deleted. `list_topics()` returns exactly the existing topics.
+    """
     name, client = kind.name, launcher(kind)
     # The topics that should exist. Offset commits create `__consumer_offsets`.
     existing = {"__consumer_offsets"}

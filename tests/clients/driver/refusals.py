@@ -187,6 +187,13 @@ class ProxiedBroker:
 
 
 def of_single_node(report: Report, node: ProxiedBroker, launcher: Launcher, kinds: Iterable[Kind]) -> None:
+    """For the Java client and confluent-kafka, idempotent and without transactions: the example broker has full
+    storage, or lacks the topic.
+
+    A proxy holds a refusal back until its cause has ended, so the next batch in flight finds the broker ready. It then
+    loses a response. This hits a producer's first batch, and in a second round a later one. Each record is delivered,
+    and stored once and in order.
+    """
     producers, address = Producers(report, node.proxy, launcher, kinds), node.broker.address
     admin = producers.clients[0]
     stored.create(address, FILLER)
@@ -230,6 +237,9 @@ class Cluster(ProxiedBroker):
 
 
 def of_cluster(report: Report, cluster: Cluster, launcher: Launcher, kinds: Iterable[Kind]) -> None:
+    """The same as `refusals-node`, in a cluster with Kafka's controller. The broker has too few replicas, or is not the
+    leader.
+    """
     tools, producers = Tools(launcher), Producers(report, cluster.proxy, launcher, kinds)
 
     def run(command: str, *lines: str) -> None:
@@ -276,7 +286,9 @@ def of_cluster(report: Report, cluster: Cluster, launcher: Launcher, kinds: Iter
 
 
 def of_diskless(report: Report, brokers: Brokers, launcher: Launcher, kinds: Iterable[Kind]) -> None:
-    """That broker leads all partitions, and its full queue refuses nothing."""
+    """The same as `refusals-node`, on `diskless`, which leads all partitions. It lacks the topic, or has a put that
+    keeps failing until the store recovers or the broker is killed. Its full queue must refuse nothing.
+    """
     producers, s3 = Producers(report, brokers.proxy, launcher, kinds), brokers.s3
     address = f"127.0.0.1:{brokers.proxy.host_port}"
     stored.create(address, FILLER)

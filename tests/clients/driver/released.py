@@ -34,6 +34,10 @@ def start(log: Path) -> Host:
 
 
 def serves_all(report: Report, host: Host, launcher: Launcher, kind: Kind) -> None:
+    """`examples/exactly_once.rs` imports `tests/released/directories/exactly_once`, with compacted internal logs, torn
+    writes, and an open and an aborted transaction. It serves the same topic ids and batches, recognises a retry, and
+    groups and a pipeline continue at their offsets.
+    """
     check_logs(report, host, "after the import")
     last = released_batches(OPEN, 0)[-1]
     retry = stored.produce(host.direct, OPEN, stored.as_retry(last))

@@ -16,6 +16,10 @@ SHORT_INTERVALS = {"classic": ["heartbeat.interval.ms=500"]}
 
 
 def rolling(report, broker, launcher, kind):
+    """For the Java client and confluent-kafka: a group of three members migrates to `group.protocol=consumer` and back,
+    one member at a time, while records are written. No record is lost, or read by two members. A member leaves only
+    when the group is stable, since a commit can otherwise fail, with Kafka too.
+    """
     name, client = kind.name, launcher(kind)
     topic = f"rolling-{name}"
     client.do("create", topic, PARTITIONS)

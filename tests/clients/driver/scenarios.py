@@ -16,7 +16,12 @@ def consume(report, what, client, *batches):
 
 
 def life(report, broker, launcher, kind):
-    """One client: a large topic, an idle period, a new topic, and a topic that is deleted and recreated."""
+    """For each client alone: it produces 10,000 records over 12 partitions and consumes them by assignment; polls 1,000
+    times with no new records; lists the topics; picks up one created and written meanwhile; sees it deleted and
+    recreated with fewer records; continues with the first. Up to the end of the idle polls a client that has sessions
+    creates exactly one, by topic id or name, and fetches only incrementally: almost no partition is read, and no
+    unchanged one is returned.
+    """
     name = kind.name
     client = launcher(kind)
     orders = Batch(f"orders-{name}", 12, 0, 10_000, "order")
@@ -118,7 +123,9 @@ def check_sessions_closed(report, kinds, before, after):
 
 
 def together(report, broker, launcher, kinds):
-    """Runs all clients concurrently. Each consumes the records that all of them produced."""
+    """All clients at once, each consuming what every one of them produced. Live sessions equal the connected consumers
+    that have sessions, before closing and after.
+    """
     clients = [launcher(kind) for kind in kinds]
     batches = [Batch(f"from-{kind.name}", 12, 0, 1200, kind.name) for kind in kinds]
     for client, batch in zip(clients, batches, strict=True):
@@ -143,6 +150,9 @@ def together(report, broker, launcher, kinds):
 
 
 def faults(report, broker, launcher, kinds, code):
+    """The broker rejects one fetch of each client with INVALID_FETCH_SESSION_EPOCH (71), or evicts its session (70).
+    Each client continues, with one new session.
+    """
     for kind in kinds:
         fault(report, broker, launcher, kind, code)
 

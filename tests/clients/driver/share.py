@@ -70,6 +70,10 @@ def has_lag(tools: Tools, lag: int) -> bool:
 
 
 def java_clients(report: ClientReport, broker: Broker, launcher: Launcher) -> None:
+    """Two of Java's share consumers accept, release and reject records, beside `kafka-console-share-consumer`, also
+    after the broker is killed. No record is delivered again after its acceptance or rejection was confirmed.
+    `kafka-share-groups` shows the group and its lag, resets and deletes its offsets, and deletes it.
+    """
     client, tools = launcher(JAVA), Tools(launcher)
     first, second = Batch(TOPIC, PARTITIONS, 0, 400, "first"), Batch(TOPIC, PARTITIONS, 400, 400, "second")
     client.do("create", TOPIC, PARTITIONS)
@@ -119,6 +123,7 @@ def java_clients(report: ClientReport, broker: Broker, launcher: Launcher) -> No
 
 
 def franz_go(report: ClientReport, broker: Broker, launcher: Launcher) -> None:
+    """Runs franz-go's four `TestShareGroup*`."""
     results = own_tests.run(report, launcher, FRANZ_GO_TESTS)
     passed = [test for test in FRANZ_GO_TESTS if results.get(test)]
     report.check("franz-go: none of its share group tests is skipped", passed == list(FRANZ_GO_TESTS), passed)

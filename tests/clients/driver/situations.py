@@ -132,6 +132,9 @@ def conclude(launcher: Launcher, application: Application, course: Course, first
 
 
 def restart(node: Node, launcher: Launcher, variants: list[Variant]) -> list[Outcome]:
+    """The broker is killed under a producer and a group, and is started again after 5 s. Kafka is down for longer,
+    since it starts more slowly.
+    """
     def start(variant: Variant) -> Application:
         node.create(variant.topic, PARTITIONS)
         application = launcher.application(variant)
@@ -157,7 +160,13 @@ def restart(node: Node, launcher: Launcher, variants: list[Variant]) -> list[Out
 
 
 def backlog(node: Node | DisklessOnS3, launcher: Launcher, variants: list[Variant]) -> list[Outcome]:
-    """The clients run one after the other, since each of them fills the broker."""
+    """Eight producers send 200 MB to 32 partitions, four of them with only six keys. The storage pauses while the
+    backlog builds up, and for 5 s once a tenth of it is delivered. `diskless` has `--memory-mib 512`. Its store holds
+    its puts, up to 5 s longer while the broker is still reading, and each of its requests takes at least 100 ms. The
+    other brokers' processes are paused (SIGSTOP).
+
+    The clients run one after the other, since each of them fills the broker.
+    """
 
     def run(variant: Variant) -> Outcome:
         node.create(variant.topic, BACKLOG_PARTITIONS)
@@ -178,6 +187,9 @@ def backlog(node: Node | DisklessOnS3, launcher: Launcher, variants: list[Varian
 
 
 def unwritable(node: Node | DisklessOnS3, launcher: Launcher, variants: list[Variant]) -> list[Outcome]:
+    """Nothing can be stored for 100 s, while each producer sends two records a second. The store of `diskless` responds
+    to each put with 503, and serves gets. The other brokers' processes are paused.
+    """
     def start(variant: Variant) -> Application:
         node.create(variant.topic, PARTITIONS)
         application = launcher.application(variant)
@@ -194,7 +206,11 @@ def unwritable(node: Node | DisklessOnS3, launcher: Launcher, variants: list[Var
 
 
 def too_large(node: Node, launcher: Launcher, variants: list[Variant], is_first: bool) -> list[Outcome]:
-    """A client can split the first batch. The second is one record, which no broker takes."""
+    """A topic takes batches of 10 kB. A new producer sends 20 records of 1 kB at once, one of 20 kB, and then small
+    ones. In `large-later`, the same happens to a producer that the partition knows.
+
+    A client can split the first batch. The second is one record, which no broker takes.
+    """
 
     def run(variant: Variant) -> Outcome:
         node.create(variant.topic, 1, {"max.message.bytes": str(MAX_BATCH_BYTES)})
@@ -209,6 +225,9 @@ def too_large(node: Node, launcher: Launcher, variants: list[Variant], is_first:
 
 
 def recreation(node: Node, launcher: Launcher, variants: list[Variant]) -> list[Outcome]:
+    """A topic is deleted under a producer and a group, and is created again after 2 s, unless a client has made the
+    broker create it.
+    """
     def replace(topic: str) -> None:
         stored.delete(node.address, topic)
         time.sleep(4 * TRICKLE_SECONDS)
@@ -231,7 +250,10 @@ def recreation(node: Node, launcher: Launcher, variants: list[Variant]) -> list[
 
 
 def given_up(replicas: Replicas, launcher: Launcher, variants: list[Variant]) -> list[Outcome]:
-    """A topic has too few replicas until its producer has given up a record."""
+    """In a cluster with Kafka's controller, a topic has too few replicas until the producer gives up a record.
+    confluent-kafka purges it, and the others run out of time or of retries. The clients without a cell never give a
+    record up, or do not wait for replicas.
+    """
 
     def purge(application: Application) -> None:
         """A purge misses a record that is in flight."""

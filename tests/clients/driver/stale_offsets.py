@@ -17,7 +17,9 @@ NEW_RECORDS = {"shorter": 4, "longer": 15}
 
 
 def recreation(report: Report, example: Example, launcher: Launcher) -> None:
-    """Java's consumer does not poll while the broker is restarted and its topics are created again."""
+    """Between two polls of Java's consumer, the broker is killed, and its topics are created again with fewer and with
+    more records. It reads both from their start.
+    """
     client = launcher(JAVA)
     for topic in NEW_RECORDS:
         stored.create(example.address, topic)
@@ -39,7 +41,9 @@ def recreation(report: Report, example: Example, launcher: Launcher) -> None:
 
 
 def empty_markers(report: Report, example: Example, launcher: Launcher) -> None:
-    """Between two records, compaction empties the markers of a commit and of an abort."""
+    """Compaction empties two transaction markers in a row. kafka-go, and kafka-python with `read_committed`, read past
+    them.
+    """
     topic = "markers"
     stored.create(example.address, topic, SEGMENTS | {"delete.retention.ms": "1"})
     write(launcher, "idempotent", [topic], ["0=0"])

@@ -57,7 +57,10 @@ class Example:
 
 
 def times(report: Report, example: Example, launcher: Launcher, kinds: Iterable[Kind]) -> None:
-    """Each lookup gives the first record at or after its time. The records are read from the store."""
+    """For the Java client and confluent-kafka: records with times out of order are written with and without
+    compression, and the broker is killed. `offsetsForTimes` gives the first record at or after each time, and
+    `auto.offset.reset=by_duration` starts there.
+    """
     now, clients = int(time.time() * 1000), {kind: launcher(kind) for kind in kinds}
     writes = {codec: [now - age * HOUR_MS for age in ages] for codec, ages in AGES.items()}
     stamps = [stamp for write in writes.values() for stamp in write]
@@ -90,7 +93,10 @@ def times(report: Report, example: Example, launcher: Launcher, kinds: Iterable[
 
 
 def topics(report: Report, example: Example, launcher: Launcher) -> None:
-    """Each command of the transcript prints what it prints with Apache Kafka, in any order of the topics."""
+    """Each command of `tools/topics.txt` prints what it prints with Apache Kafka, apart from the brokers' own configs,
+    the internal topic, the order of topics, and `N/A` for eligible leader replicas. A replication factor of 3, which
+    these brokers accept, is left out.
+    """
     tools = Tools(launcher)
     for step in transcript.read(TRANSCRIPTS / "topics.txt"):
         # The examples accept any replication factor, as their releases did.
@@ -114,4 +120,5 @@ def as_on_example(line: str) -> str:
 
 
 def word_count(report: Report, example: Example, launcher: Launcher) -> None:
+    """The same as `streams`, with `exactly_once_v2`."""
     streams.streams(report, example, launcher, (streams.EXACTLY_ONCE,))

@@ -14,6 +14,10 @@ PATTERN = "match", "old.*"
 
 
 def restarts(report: Report, _broker: object, launcher: Launcher) -> None:
+    """With the consumer protocol: static members of the Java client and of confluent-kafka subscribe to a pattern, and
+    each closes and restarts without a rebalance. Then Java's restarts with a topic in place of its
+    `SubscriptionPattern`, and each partition has a reader. Kafka fails that step.
+    """
     client = launcher(CONFLUENT)
     for batch in (OLD, NEW):
         client.do("create", batch.topic, batch.partitions)

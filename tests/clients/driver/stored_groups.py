@@ -164,6 +164,10 @@ class Scenario:
 
 
 def kills(report: Report, example: Example, launcher: Launcher) -> None:
+    """On `examples/stored_groups`, the Java client and confluent-kafka share one group, which migrates to the consumer
+    protocol and back. The broker is killed four times, and partitions are added. No acknowledged commit is lost, each
+    partition has one owner, and each member fetches.
+    """
     report.check("only the connections beyond its limit are refused", example.refuses_only_extra_connections())
     report.check("it goes on when its log cannot be written", example.goes_on_with_full_log())
     example.kill_and_start()

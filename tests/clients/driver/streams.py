@@ -70,6 +70,9 @@ def start(launcher, client, count, protocol, guarantees):
 
 
 def streams(report, broker, launcher, guarantees=GUARANTEES):
+    """Two instances of Kafka Streams count words, at least once and with `exactly_once_v2`, while one of them is
+    killed, and then the broker. With exactly-once, each count rises in steps of 1 to the word's total.
+    """
     client = launcher(JAVA)
     instances = start(launcher, client, 2, "classic", guarantees)
     for instance in instances:

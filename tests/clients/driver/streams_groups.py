@@ -57,6 +57,10 @@ class Checks:
 
 
 def group(report: Report, broker: Broker, launcher: Launcher) -> None:
+    """The same as `streams`, with `group.protocol=streams`, `exactly_once_v2` and one standby replica. The broker
+    creates the internal topics and assigns the tasks. `kafka-streams-groups` lists the group, describes its state,
+    members, offsets and topology, and deletes it once it is empty.
+    """
     client, checks = launcher(JAVA), Checks(report, launcher)
     run = checks.tools.run
     run(f"kafka-configs --alter --group {GROUP} --add-config streams.num.standby.replicas=1")
@@ -85,7 +89,11 @@ def group(report: Report, broker: Broker, launcher: Launcher) -> None:
 
 
 def barrier(report: Report, broker: Broker, launcher: Launcher, data: Path) -> None:
-    """Kills the broker before and after the plugin call of a description push, and then of a group deletion."""
+    """With the example broker only: it is killed between the barrier write and the plugin call of a topology
+    description, and between the call and the final write (`--stall-plugin`). The description is requested again and
+    served. The deletion of the group is interrupted at the same two points, and the plugin's folder is empty
+    afterwards.
+    """
     client, checks = launcher(JAVA), Checks(report, launcher)
     stalls = 0
 

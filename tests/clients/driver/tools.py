@@ -60,7 +60,10 @@ class Tools:
 
 
 def tools(report, broker, launcher, is_recording):
-    """Runs the steps of each transcript; with `is_recording` it rewrites the transcript."""
+    """Kafka's console tools for topics, configs, records, offsets, groups and transactions, and the formatters of the
+    internal topics. Each prints what `tools/*.txt` has, which is what it prints with Apache Kafka. With `--record`, it
+    rewrites those transcripts.
+    """
     run = Tools(launcher).run
     client = launcher(JAVA)
     for path in sorted(TRANSCRIPTS.glob("*.txt")):

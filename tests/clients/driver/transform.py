@@ -13,6 +13,9 @@ PARTITIONS = 3
 
 
 def transform(report: Report, _broker: object, launcher: Launcher, kinds: Iterable[Kind]) -> None:
+    """For the Java client and confluent-kafka, in groups of both protocols: a consume-transform-produce loop copies a
+    topic. Its first transaction is aborted, and its second is fenced. Each input is in the committed output once.
+    """
     for kind in kinds:
         for protocol in ("classic", "consumer"):
             copy_once(report, launcher, kind, protocol)

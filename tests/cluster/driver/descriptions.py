@@ -33,6 +33,9 @@ def stored(cluster: Cluster) -> list[set[str]]:
 
 
 def descriptions(report: Report, cluster: Cluster) -> None:
+    """The first `--describe --topology` after a kill of the coordinator's broker prints the topology of a stopped
+    application. No broker has the description of a deleted group, also if Kafka's broker deleted it.
+    """
     kafka, first, second = cluster.brokers
     for topic in (SOURCE, SINK):
         cluster.create(topic)

@@ -141,6 +141,9 @@ def cluster_page(report: Report, cluster: ShapesCluster, page: Page) -> None:
 
 
 def docs(report: Report, cluster: ShapesCluster) -> None:
+    """Each code block of docs/cluster.md and docs/security.md runs as it is on the page, with the test's addresses, ids
+    and paths, and has its effect. A block that the scenario does not know fails it.
+    """
     scripts = cluster.site.directory / "bin"
     java.write_tool_scripts(scripts)
     (scripts / "kafka-coordination-broker").symlink_to(cluster.program)

@@ -135,6 +135,11 @@ def inject(cluster: Cluster, number: int, fault: Fault, rng: random.Random, topi
 
 
 def faults(report: Report, cluster: Cluster, count: int | None, seed: int) -> None:
+    """An idempotent producer, an exactly-once loop, a compacted topic and the load of `partitions` run through moves of
+    single partitions, `kill -9`, SIGSTOP beyond the session timeout, SIGTERM, a truncated or zeroed log tail, a wiped
+    directory and a network partition. With three controllers the active one is also killed, suspended, and removed from
+    the voters and added again. Each fault waits for full ISRs.
+    """
     rng = random.Random(seed)
     print(f"     --seed {seed}", flush=True)
     start_load(cluster, partitions=4, configs={})
@@ -167,7 +172,11 @@ def stop_load(report: Report, cluster: Cluster) -> int:
 
 
 def shutdowns(report: Report, cluster: Cluster) -> None:
-    """Abnormal shutdowns under load: without a reachable controller, and after a disk failure."""
+    """Abnormal shutdowns under load: without a reachable controller, and after a disk failure.
+
+    A second signal ends a controlled shutdown that no controller confirms. A failed disk moves leadership and ends the
+    broker.
+    """
     _, first, second = cluster.brokers
     cluster.create("interrupted")
     cluster.load("produce", "producer", "interrupted")
@@ -202,7 +211,7 @@ def shutdowns(report: Report, cluster: Cluster) -> None:
 
 
 def memory(report: Report, cluster: Cluster) -> None:
-    """A broker follows, leads and serves a log that is many times its memory limit."""
+    """A broker follows, leads and serves a log of 8 times its memory limit."""
     kafka, first, _ = cluster.brokers
     small = ExampleBroker(cluster.site, 23, cluster.program)
     small.options.append("--memory-bytes=1M")
@@ -229,7 +238,7 @@ def memory(report: Report, cluster: Cluster) -> None:
 
 
 def checker(report: Report, cluster: Cluster) -> None:
-    """The checks fail when records are really lost or duplicated, and when a replica differs."""
+    """The checks fail when records are lost or written twice, and when a replica differs in one bit."""
     _, first, second = cluster.brokers
     load = cluster.load
     cluster.create("unreplicated", "min.insync.replicas=1", replicas=[[first.id]])

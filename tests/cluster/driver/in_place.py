@@ -150,6 +150,10 @@ class Turns:
 
 
 def in_place(report: Report, cluster: Cluster) -> None:
+    """Kafka and the example broker take turns on two log directories with one `server.properties`, after SIGTERM and
+    after `kill -9` of either. Plain, compressed, compacted and transactional topics, a raised log start offset, an open
+    transaction, groups and searches by time are the same after each turn. `kafka-dump-log` verifies the indexes.
+    """
     broker = InPlaceBroker(cluster.site, 11, cluster.program, CONFIGS)
     cluster.brokers.append(broker)
     broker.start()

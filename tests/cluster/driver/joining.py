@@ -15,6 +15,7 @@ FAIL_FAST = "--config=initial.broker.registration.timeout.ms=8000"
 
 
 def refusals(report: Report, cluster: Cluster) -> None:
+    """Each refusal of docs/cluster.md makes the broker exit with a message that names the fix."""
     kafka, ours, _ = cluster.brokers
     added = ExampleBroker(cluster.site, 30, cluster.program)
     usual = added.options
@@ -114,6 +115,9 @@ def config_error(cluster: Cluster, broker: Broker, *arguments: object) -> str:
 
 
 def metadata(report: Report, cluster: Cluster) -> None:
+    """Metadata and the output of Kafka's tools are the same from each broker. Admin requests are forwarded, and topics
+    created automatically.
+    """
     kafka, first, second = cluster.brokers
     cluster.create("described", "retention.ms=3600000")
     cluster.tool("topics", "--alter", "--topic", "described", "--partitions", 5, via=first)

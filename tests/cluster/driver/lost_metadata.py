@@ -9,6 +9,9 @@ from report import Report
 
 
 def lost_metadata(report: Report, cluster: Cluster) -> None:
+    """Under a controller with an empty disk, the broker refuses each start and changes no file. It serves its records
+    when the controller's disk is back.
+    """
     (controller,) = cluster.controllers
     (broker,) = cluster.add(ours=(21,))
     cluster.create("only-copy")

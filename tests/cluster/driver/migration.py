@@ -26,6 +26,9 @@ def move_everything(cluster: Cluster, brokers: list[Broker]) -> None:
 
 
 def migration(report: Report, cluster: Cluster) -> None:
+    """A cluster of Kafka alone moves to three example brokers and back under load, with compacted and compressed
+    topics, a raised log start offset, groups and an open transaction.
+    """
     (kafka,) = cluster.add(kafka=(11,))
     # The clients bootstrap from this broker only, and discover the others from its metadata.
     load, partitions = cluster.load, [[kafka.id]] * 2

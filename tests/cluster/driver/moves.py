@@ -14,6 +14,7 @@ TARGET_ASSIGNMENT_METADATA = 6
 
 
 def leaders(report: Report, cluster: Cluster) -> None:
+    """Each kind of broker leads while the other follows. SIGTERM moves leadership first."""
     kafka, first, second = cluster.brokers
     cluster.create("led")
     cluster.load("produce", "producer", "led", "compression.type=lz4")
@@ -40,6 +41,10 @@ def leaders(report: Report, cluster: Cluster) -> None:
 
 
 def coordinators(report: Report, cluster: Cluster) -> None:
+    """Classic and consumer groups and open transactions move from Kafka's coordinators to the example's and back.
+    Consumers keep their member ids and epochs. Kafka loads the record in which an example broker has stored when a
+    group became empty.
+    """
     kafka, first, second = cluster.brokers
     load, members = cluster.load, ("classic", "consumer")
     for topic in ("input", "copied", "pending"):
@@ -106,6 +111,9 @@ def check_emptied_group(report: Report, cluster: Cluster, group: str, topic: str
 
 
 def streams(report: Report, cluster: Cluster) -> None:
+    """A streams group moves from Kafka's coordinators to the example's and back, and Kafka Streams processes each
+    record exactly once.
+    """
     kafka, first, second = cluster.brokers
     load = cluster.load
     for topic in ("source", "sink"):
@@ -129,6 +137,7 @@ def streams(report: Report, cluster: Cluster) -> None:
 
 
 def racks(report: Report, cluster: Cluster) -> None:
+    """Consumers read from a follower in their rack. A broker returns with another rack, and a group rebalances."""
     kafka, first, second = cluster.brokers
     load = cluster.load
     for leader, follower in ((kafka, first), (first, kafka), (first, second)):
@@ -157,6 +166,9 @@ def racks(report: Report, cluster: Cluster) -> None:
 
 
 def recreation(report: Report, cluster: Cluster) -> None:
+    """A topic is deleted and created again under load, while one broker's metadata lags. The fetch sessions of its
+    followers survive.
+    """
     kafka, first, second = cluster.brokers
     load, network = cluster.load, cluster.site.network
     for topic in ("steady", "recreated"):

@@ -15,6 +15,10 @@ DEFAULTS = "--entity-type", "brokers", "--entity-default"
 
 
 def operations(report: Report, cluster: Cluster) -> None:
+    """Broker configs that Kafka might reject are not forwarded. Cordoning and the roll back of a reassignment work. The
+    tools list configs of groups and client metrics, and every broker as an observer. A starting broker refuses
+    connections, and serves its state.
+    """
     for part in (rejected_configs, cordoning, rollback, config_resources, restart, observers):
         part(report, cluster)
 

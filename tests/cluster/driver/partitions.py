@@ -49,6 +49,9 @@ def move_partition(cluster: Cluster, topic: str, rng: random.Random, is_copied: 
 
 
 def partitions(report: Report, cluster: Cluster, moves: int, seed: int) -> None:
+    """One consumer reads 12 partitions with records of 10 bytes to 900 kB, while single leaders move between both kinds
+    of broker. At every tenth move a follower fetches a log of several segments anew. No connection fails.
+    """
     rng, topic = random.Random(seed), "moving"
     print(f"     --seed {seed}", flush=True)
     start_mixed_load(cluster, topic, partitions=12, long=12, period=25)

@@ -62,6 +62,11 @@ def secured_cluster(program: Path, directory: Path) -> SecuredCluster:
 
 
 def secured(report: Report, cluster: SecuredCluster) -> None:
+    """All nodes use SASL over TLS, and a second listener has mutual TLS. Five principals get the same error codes and
+    names from both kinds of broker. Groups and transactions run with the least ACLs, and librdkafka logs in with SCRAM.
+    A removed ACL takes effect within a fetch session. A producer is held within a fifth of its quota, and `--throttle`
+    slows a move down.
+    """
     kafka, first, second = cluster.brokers
     clients = Clients(cluster.site.directory)
     for topic in TOPICS:

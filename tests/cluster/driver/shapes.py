@@ -151,6 +151,10 @@ def check_served(report: Report, cluster: ShapesCluster, name: str, shape: str) 
 
 
 def shapes(report: Report, cluster: ShapesCluster, is_kafka: bool) -> None:
+    """Each of 23 shapes of `server.properties` passes `--check`, starts the broker, and serves a Java client, but none
+    without the credentials that it requires. Seven more are refused, by `--check` and by a start. `--check` changes no
+    file, and no password is printed.
+    """
     broker, outputs = cluster.broker, []
     broker.is_kafka = is_kafka
 

@@ -45,6 +45,9 @@ def stop_members(report: Report, cluster: Cluster, count: int, *members: str) ->
 
 
 def share(report: Report, cluster: Cluster) -> None:
+    """The partition leader, the share coordinator and the group coordinator of a share group each move to an example
+    broker and back under load. Each record is delivered, and both kinds of coordinator report no lag.
+    """
     kafka, first, second = cluster.brokers
     load = cluster.load
     cluster.create(TOPIC)

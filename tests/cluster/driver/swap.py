@@ -158,6 +158,14 @@ def check_access(report: Report, cluster: SwapCluster) -> None:
 
 
 def swap(report: Report, cluster: SwapCluster, count: int | None, seed: int) -> None:
+    """There are three controllers. Three of Kafka's brokers have two log directories each, the listeners of `secured`,
+    ACLs and a quota. Each has one `server.properties` throughout, with a PKCS12 key store, a JKS trust store, a config
+    provider and a JAAS file. The load is that of `faults`, a Streams application and a share group, with a topic for
+    each codec. One broker after the other passes `--check`, and is replaced in place by an example broker. Then come
+    all faults of `faults`, and Kafka takes each directory back. Every client goes on after each step, and the ACLs and
+    the quota apply. Each kind of broker serves a certificate that was rotated on the other. Replicas are also compared
+    before each wipe.
+    """
     rng = random.Random(seed)
     print(f"     --seed {seed}", flush=True)
     files = [it.properties.read_bytes() for it in cluster.brokers]

@@ -12,6 +12,9 @@ WARNING = "this node cannot be an active controller"
 
 
 def brokers(report: Report, cluster: Cluster, tested: ExampleController) -> None:
+    """The tested node leads beside a broker of Kafka's, and warns. It stays up as an observer, and the broker's
+    heartbeats reach the next leader.
+    """
     (kafka,) = cluster.nodes.values()
     cluster.start()
     cluster.join(tested)

@@ -30,6 +30,9 @@ def is_served(client: socket.socket, api: int, body: bytes = b"") -> bool:
 
 
 def crowded(report: Report, cluster: Cluster) -> None:
+    """Idle clients take all connections of two followers of the example, which still elect a leader. Then that one dies
+    too, and the last node keeps warning.
+    """
     leader = cluster.nodes[cluster.start().leader]
     followers = [node for node in cluster.nodes.values() if node is not leader]
     # A restart closes the connections of the first election, as their idle timeout would.

@@ -13,6 +13,13 @@ from ports import free_ports
 
 
 def membership(report, cluster, new_node):
+    """Three nodes of the example, with snapshots that they have made, and a fourth. `kafka-metadata-quorum` describes
+    them, their directories, endpoints and progress; adds the fourth to the voters and removes it. The Admin client gets
+    the errors of Kafka's controllers for duplicate or unknown voters, wrong cluster ids, missing endpoints, a node that
+    cannot be reached, a directory id that never fetches; and nothing changes. The leader is killed (SIGKILL) and
+    restarts; the next leader is removed while it leads. Then `kafka-dump-log` reads the snapshots and the log: no batch
+    is invalid, and each voter set and each leader is there, in order.
+    """
     cluster.start()
     describe_quorum(report, cluster)
     new_node.fill(cluster)

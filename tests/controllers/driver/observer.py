@@ -78,6 +78,11 @@ def image_of_broker(port: int) -> Image:
 
 
 def observer(report: Report, cluster: Cluster) -> None:
+    """The example `observer` follows three of Kafka's controllers while `kafka-topics` and `kafka-reassign-partitions`
+    create, grow, reassign and delete a topic on two of Kafka's brokers. The active controller is killed on the way, and
+    a second observer starts from a snapshot. After each step, the changes that the observers printed add up to a
+    broker's Metadata response.
+    """
     first = Observer(cluster, "observer")
     cluster.start()
     brokers = [KafkaBroker(cluster, broker) for broker in BROKERS]

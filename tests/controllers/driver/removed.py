@@ -9,6 +9,9 @@ from report import Report
 
 
 def removed(report: Report, cluster: Cluster, tested: ExampleController) -> None:
+    """Kafka's leader removes the tested node from four voters, and dies when only that node has the record. The two
+    other controllers elect the removed node, follow it until the removal is committed, and take over.
+    """
     cluster.start(later=[tested])
     cluster.add(tested)
     cluster.await_caught_up(tested.id)
