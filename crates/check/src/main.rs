@@ -50,7 +50,8 @@ struct Options {
     /// Print the selected checks and what each needs, and run none
     #[arg(long)]
     list: bool,
-    /// The time for the whole run, with its commands [default: 175, and the time of the commands]
+    /// The time for the whole run, with its commands, though --resume-writes always gets 30 seconds
+    /// [default: 175, and the time of the commands]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
     timeout: Option<u32>,
     #[allow(clippy::doc_markdown, reason = "the terminal shows this text")]
@@ -60,11 +61,13 @@ struct Options {
     /// A shell command that restarts the broker on its data, and returns when it runs again
     #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
     restart: Option<String>,
-    /// A shell command after which the broker's writes to its storage fail
+    /// A shell command after which the broker's writes of batches and commits fail. If it reaches only
+    /// one kind, skip producer-write or group-write
     #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
     #[arg(requires = "resume_writes")]
     fail_writes: Option<String>,
-    /// A shell command that ends those failures, and starts the broker if it has stopped
+    /// A shell command that ends those failures, starts the broker if it has stopped, and returns when
+    /// it runs again. It also follows a failed check
     #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
     #[arg(requires = "fail_writes")]
     resume_writes: Option<String>,

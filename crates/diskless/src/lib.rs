@@ -62,7 +62,8 @@ const FENCED: u8 = 3;
 #[derive(Parser)]
 #[command(version)]
 struct Args {
-    /// A directory, or s3://BUCKET/PREFIX with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY set
+    /// A directory, whose puts are fsynced, or s3://BUCKET/PREFIX with AWS_ACCESS_KEY_ID and
+    /// AWS_SECRET_ACCESS_KEY set
     #[arg(long, value_name = "DIRECTORY|URL", default_value = "diskless-data")]
     #[allow(clippy::doc_markdown, reason = "the text of --help")]
     store: String,
@@ -70,19 +71,21 @@ struct Args {
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:9092")]
     #[arg(value_parser = ip_and_port)]
     listen: SocketAddr,
-    /// Address that clients are sent to [default: the listen address]
+    /// Address that clients are sent to; a takeover needs one that stays the same
+    /// [default: the listen address]
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     advertised: Option<(String, u16)>,
-    /// Create unknown topics that clients request
+    /// Create unknown topics that clients request with Metadata, as a producer does for its first record
     #[arg(long, value_name = "on|off", default_value = "on")]
     #[arg(action = ArgAction::Set, value_parser = on_or_off)]
     auto_create: bool,
-    /// Delete older records, in all topics that do not set retention.ms; -1 keeps them
+    /// Delete older records, in all topics that do not set retention.ms, existing ones too; -1 keeps
+    /// them
     #[arg(long, value_name = "MS", default_value_t = -1, allow_negative_numbers = true)]
     #[arg(value_parser = clap::value_parser!(i64).range(-1..))]
     retention_ms: i64,
     /// Delete a partition's oldest records beyond this size, in all topics that do not set
-    /// retention.bytes; -1 keeps them
+    /// retention.bytes, existing ones too; -1 keeps them
     #[arg(long, value_name = "BYTES", default_value_t = -1, allow_negative_numbers = true)]
     #[arg(value_parser = clap::value_parser!(i64).range(-1..))]
     retention_bytes: i64,
@@ -90,27 +93,30 @@ struct Args {
     /// their records
     #[arg(long)]
     compact: bool,
-    /// The least time between two puts of records, unless the second is full
-    /// [default: 50, or 0 for a directory]
+    /// The least time between two puts of records, unless the second is full. A longer one saves puts,
+    /// and delays producers [default: 50, or 0 for a directory]
     #[arg(long, value_name = "MS")]
     #[arg(value_parser = clap::value_parser!(u16).range(..=60_000))]
     put_interval_ms: Option<u16>,
-    /// Memory for requests, responses and the cache; the index and the groups come on top. Below 512
-    /// the broker takes smaller requests than Kafka
+    /// Memory for requests, responses and the cache; partitions, the index, the markers of compacted
+    /// topics and the groups come on top. It is at least 256, and by default 1024 or half of ulimit -v.
+    /// Below 512 the broker takes smaller requests than Kafka
     #[arg(long, value_name = "MIB", default_value_t = resources::default_memory_mib())]
     #[arg(value_parser = clap::value_parser!(u64).range(resources::MIN_MEMORY_MIB..=1 << 20))]
     memory_mib: u64,
     /// Memory for transactional ids and their partitions, on top of --memory-mib. New ids are refused at
-    /// three quarters of it
+    /// three quarters of it. It is at most 2048, and the default holds a million ids of 40 bytes
     #[arg(long, value_name = "MIB", default_value_t = 256)]
     // A checkpoint has all ids, and holds at most 2 GiB.
     #[arg(value_parser = clap::value_parser!(u16).range(1..=2048))]
     transaction_memory_mib: u16,
-    /// Forget a transactional id that is not used for this long (transactional.id.expiration.ms)
+    /// Forget a transactional id that is not used for this long (transactional.id.expiration.ms). The
+    /// check is hourly, from an hour after the start
     #[arg(long, value_name = "MS", default_value_t = 604_800_000)]
     #[arg(value_parser = clap::value_parser!(i64).range(1..))]
     transactional_id_expiration_ms: i64,
-    /// The longest transaction.timeout.ms that a producer may have (transaction.max.timeout.ms)
+    /// The longest transaction.timeout.ms that a producer may have (transaction.max.timeout.ms).
+    /// Flink's default needs 3600000
     #[arg(long, value_name = "MS", default_value_t = 900_000)]
     #[arg(value_parser = clap::value_parser!(i32).range(1..))]
     transaction_max_timeout_ms: i32,
