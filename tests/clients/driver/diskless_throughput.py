@@ -1,4 +1,12 @@
-"""Records a second, latency and requests of `crates/diskless`, on an S3 server with 50 ms of latency."""
+"""Records a second, latency and requests of `crates/diskless`.
+
+The broker runs on MinIO, behind a proxy that holds each request for at least 50 ms. Kafka's performance tools send
+400,000 records of 1,000 bytes at full rate, and 20,000 at the low rate; the first quarter is a warm-up. A batch has up
+to 512 KiB, or 64 KiB with 1,000 partitions. A new broker, with nothing in memory, serves the consumer. The bare puts
+are as many as the broker's and of their mean size, from `curl` with eight in flight. They need no Kafka client, and
+reuse the hash that signs a put. The latency at full rate includes the wait in the producer's buffer. The gets of a
+producer are the broker's check for a successor, one a second.
+"""
 
 import argparse
 import hashlib
@@ -57,7 +65,11 @@ def print_row(*cells: object) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="tests/clients/diskless-throughput", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="tests/clients/diskless-throughput",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     parser.add_argument("--records", type=int, default=400_000, metavar="N", help="of a run at full rate (400000)")
     records = parser.parse_args().records
     limit(RUN_SECONDS)

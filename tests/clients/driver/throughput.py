@@ -1,4 +1,8 @@
-"""Records a second and processor time of the example broker, as ratios to those of one node of Apache Kafka."""
+"""Records a second and processor time of the example broker, as ratios to those of one node of Apache Kafka.
+
+Kafka's performance tools produce and consume records with each broker. The script prints the medians of the rounds,
+after one more as a warm-up. Without `--stored`, the example broker has no data directory.
+"""
 
 import argparse
 import re
@@ -24,7 +28,9 @@ PRODUCER, CONSUMER = "org.apache.kafka.tools.ProducerPerformance", "org.apache.k
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="tests/clients/throughput", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="tests/clients/throughput", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--records", type=int, default=2_000_000, metavar="N", help="of one round (2000000)")
     parser.add_argument("--size", type=int, default=100, metavar="BYTES", help="of a record (100)")
     parser.add_argument(

@@ -1,4 +1,17 @@
-"""Measures the example broker and Apache Kafka with compressed batches, and with many clients on many partitions."""
+"""Measures the example broker and Apache Kafka with compressed batches, and with many clients on many partitions.
+
+It sends JSON events of 150 bytes to 2 kB with Kafka's Java clients, to three of Kafka's brokers and then to three
+example brokers, and prints their processor time. Each cluster first takes 225,000 events as a warm-up. Kafka's first
+rows still include compilation.
+
+- Codecs. One producer sends 150 MB to a partition with one replica, after 75 MB that do not count. The time is that
+  broker's. Sizes are before compression.
+- Codec alone. `tests/cluster/relay/codec.rs` passes the same batches through the same library, with one context and one
+  buffer, and parses no record.
+- 100 producers. Together they send 500 batches a second, of one event each, with `acks=all` and replication factor 3.
+  Each writes to 20 partitions, and a group of three consumers reads all. The time is that of the three brokers, in the
+  second of two runs of 20 s.
+"""
 
 import argparse
 import subprocess
@@ -117,7 +130,9 @@ def print_table(kafka: list[Row], ours: list[Row]) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="tests/cluster/loads", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="tests/cluster/loads", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--program", type=Path, metavar="PATH", help="an example broker that is built already")
     parser.add_argument("--megabytes", type=int, default=150, metavar="N", help="of records for each codec (150)")
     parser.add_argument("--seconds", type=int, default=20, metavar="N", help="of each run with many clients (20)")

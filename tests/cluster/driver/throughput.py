@@ -1,4 +1,33 @@
-"""Measures three example brokers, three of Kafka's and a bare relay, with acks=all and replication factor 3."""
+"""Measures three example brokers, three of Kafka's and a bare relay, with acks=all and replication factor 3.
+
+It runs three of Kafka's brokers, and then three example brokers, under a controller of Kafka's. One Java producer with
+`acks=all` and `linger.ms=1` writes records of 100 bytes to three partitions with replication factor 3, in batches of 16
+kB on both sides. Processor time is that of the three brokers together.
+
+- Produce. The second of two runs of 1,500,000 records. What Kafka's JVMs still compile then counts as their processor
+  time.
+- SASL over TLS. Two runs of half as many, in a new cluster that also encrypts replication. It has an authorizer, and
+  the client is a super user.
+- Consume. The oldest 3,000,000 records, in the second of two runs. Before each, the segments are dropped from the page
+  cache. A third run finds them there. The plain reads take 1 MiB at a time. The client can limit the rate.
+- Latency. From `send` to the acknowledgement, in whole milliseconds, over 8 s after a warm-up of 4 s.
+- Relay. Three processes of `tests/cluster/relay` get the batches that the producer has sent. Each verifies a batch's
+  checksum and appends it to a file; the first pushes it to the others, or they pull it, and it waits for them. They
+  have no protocol, index or fsync, and no client competes for their caches.
+
+With `--only-produce` it measures only the example brokers' first rows, and the relay.
+
+With `--only-steps` it prints the processor time, allocations, context switches and system calls for a batch of 16 kB,
+in the broker and in the relay. It sends 20,000 batches to one partition, with `acks=all` and five in flight, and needs
+`perf`, root and a C compiler. The relay's times vary between runs; its counts hardly do.
+
+Many of the leader's system calls wake threads or wait. One event loop that also writes would avoid them, but would use
+only one core, and would let a slow disk stall every log. A host of the whole broker can be such a loop.
+
+With `--single` it prints the steps of one batch in `exactly_once.rs` with a data directory, and in a relay without
+followers. Both write a batch to a file with one call, and do not sync it. The example also parses each batch, and keeps
+it in memory.
+"""
 
 import argparse
 import math
@@ -202,7 +231,9 @@ def print_table(kafka: Figures, ours: Figures, relays: list[Figures], partitions
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="tests/cluster/throughput", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="tests/cluster/throughput", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--program", type=Path, metavar="PATH", help="the broker, if it is built already")
     parser.add_argument("--records", type=int, default=1_500_000, metavar="N", help="at the peak rate (1,500,000)")
     parser.add_argument("--seconds", type=int, default=8, metavar="N", help="of each timed phase (8)")
