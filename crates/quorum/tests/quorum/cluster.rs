@@ -1,10 +1,12 @@
 //! Directories, ports and a state machine for the tests.
 
 use kafka_coordination_quorum::{
-    BoxError, Config, DynamicVoter, ErrorKind, Node, ProposeError, SnapshotReader, SnapshotWriter,
-    StateMachine, bootstrap, format,
+    BoxError, Config, DynamicVoter, Error, ErrorKind, Node, ProposeError, SnapshotReader,
+    SnapshotWriter, StateMachine, bootstrap, format, prepare,
 };
-use std::net::TcpListener;
+use std::net::{Shutdown, TcpListener, TcpStream, UdpSocket};
+use std::ops::Range;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -21,14 +23,30 @@ pub(crate) const SHORT: Duration = Duration::from_millis(300);
 static NEXT_NUMBER: AtomicU32 = AtomicU32::new(0);
 
 /// Its port is below the ephemeral ones, so that a node can bind it again after a restart.
+///
+/// A process reserves 100 ports at a time against other runs, by a UDP socket on the first of them.
 pub(crate) fn free_address() -> String {
+    static RESERVED: Mutex<(Vec<UdpSocket>, Range<u16>)> = Mutex::new((Vec::new(), 0..0));
+    let (sockets, ports) = &mut *RESERVED.lock().unwrap();
     loop {
-        let number = process::id() % 100 * 100 + NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
-        let address = format!("127.0.0.1:{}", 10_000 + number % 10_000);
-        if TcpListener::bind(&address).is_ok() {
-            return address;
+        let Some(port) = ports.next() else {
+            let reserve = |port| Some((port, UdpSocket::bind(("127.0.0.1", port)).ok()?));
+            let (first, socket) = (10_000..20_000).step_by(100).find_map(reserve).unwrap();
+            sockets.push(socket);
+            *ports = first..first + 100;
+            continue;
+        };
+        if let Ok(listener) = TcpListener::bind(("127.0.0.1", port)) {
+            stop_listening(listener);
+            return format!("127.0.0.1:{port}");
         }
     }
+}
+
+/// A child process that another test is just starting has a copy of each descriptor, so a drop alone
+/// may not free the port at once.
+pub(crate) fn stop_listening(listener: TcpListener) {
+    let _is_only_for_linux = TcpStream::from(OwnedFd::from(listener)).shutdown(Shutdown::Both);
 }
 
 #[track_caller]
@@ -40,7 +58,18 @@ pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Formatted directories, in which node `n` has the index `n`.
+/// Runs all items at the same time, and returns their results in order.
+pub(crate) fn in_parallel<T: Send, R: Send>(
+    items: impl IntoIterator<Item = T>,
+    run: impl Fn(T) -> Result<R> + Sync,
+) -> Result<Vec<R>> {
+    thread::scope(|scope| {
+        let threads: Vec<_> = items.into_iter().map(|item| scope.spawn(|| run(item))).collect();
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+    })
+}
+
+/// Directories, in which node `n` has the index `n`.
 pub(crate) struct Cluster {
     root: PathBuf,
     pub(crate) addresses: Vec<String>,
@@ -48,14 +77,19 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// The first `voter_count` nodes are the first voters.
-    pub(crate) fn new(count: usize, voter_count: usize) -> Result<Self> {
+    /// Only `prepare` creates its directories, so it has no `nodes`.
+    pub(crate) fn unformatted(count: usize) -> Result<Self> {
         let addresses: Vec<_> = (0..count).map(|_| free_address()).collect();
         let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
         let name = format!("quorum-{}-{number}", process::id());
         let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
         fs::create_dir_all(&root)?;
-        let mut cluster = Self { root, addresses, nodes: Vec::new() };
+        Ok(Self { root, addresses, nodes: Vec::new() })
+    }
+
+    /// All directories are formatted, and the first `voter_count` nodes are the first voters.
+    pub(crate) fn new(count: usize, voter_count: usize) -> Result<Self> {
+        let mut cluster = Self::unformatted(count)?;
         cluster.nodes = (0..count).map(|id| cluster.format(id)).collect::<Result<_>>()?;
         for id in 0..voter_count {
             bootstrap(cluster.directory(id), &cluster.nodes[..voter_count])?;
@@ -63,9 +97,31 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// No other test has this name.
+    pub(crate) fn name(&self) -> String {
+        self.root.file_name().unwrap().to_string_lossy().into()
+    }
+
     fn format(&self, id: usize) -> Result<DynamicVoter> {
-        let cluster_id = self.root.file_name().unwrap().to_string_lossy();
-        Ok(format(self.directory(id), &cluster_id, id.try_into()?, &self.addresses[id])?)
+        Ok(format(self.directory(id), &self.name(), id.try_into()?, &self.addresses[id])?)
+    }
+
+    pub(crate) fn prepare(
+        &self,
+        id: usize,
+        config: &Config,
+        timeout: Duration,
+    ) -> Result<String, Error> {
+        prepare(config, &self.name(), id.try_into().unwrap(), &self.addresses[id], timeout)
+    }
+
+    /// Starts a node without a person, and waits until it is a voter.
+    pub(crate) fn join(&self, id: usize, config: Config) -> Result<(Node, Log)> {
+        self.prepare(id, &config, WAIT)?;
+        let log = Log::default();
+        let node = Node::start(config, log.clone())?;
+        node.become_voter(WAIT).wait()?;
+        Ok((node, log))
     }
 
     /// Returns the voter that the node was.

@@ -1,37 +1,33 @@
 //! The formats of `docs/modules/kraft-formats.md`.
 //!
 //! `kraft_server` of commit `a57aeafe` has written `released`, which is never adapted: the only voter
-//! after `create a` to `create e`, with `records_per_snapshot=6`.
+//! after `create a` to `create e`, with `records_per_snapshot=6`. `prepare` has written `prepared`, which
+//! is never adapted either: the founder of a quorum with the name `sample`, before its first start.
 
-use crate::cluster::{Cluster, Log, Result, WAIT, shut_down};
-use kafka_coordination_quorum::Node;
+use crate::cluster::{Cluster, Log, Result, SHORT, WAIT, in_parallel, shut_down, wait_until};
+use crate::peers::{IDENTIFY, connect, exchange};
+use kafka_coordination_quorum::{Node, prepare};
 use std::fs;
-use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 
-/// The address in the sample.
+/// The address in the samples.
 const ADDRESS: &str = "127.0.0.1:19091";
 
-fn start_released(cluster: &Cluster) -> Result<(Node, Log)> {
-    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/quorum/released");
+fn copy_sample(name: &str, cluster: &Cluster) -> Result {
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/quorum").join(name);
     for entry in fs::read_dir(sample)? {
         let entry = entry?;
         fs::copy(entry.path(), cluster.directory(0).join(entry.file_name()))?;
     }
-    cluster.edit_address(0, ADDRESS, &cluster.addresses[0])?;
+    cluster.edit_address(0, ADDRESS, &cluster.addresses[0])
+}
+
+fn start_released(cluster: &Cluster) -> Result<(Node, Log)> {
+    copy_sample("released", cluster)?;
     let (node, log) = cluster.start(0)?;
     node.caught_up(WAIT).wait()?;
     Ok((node, log))
-}
-
-fn exchange(mut socket: &TcpStream, request: &[u8]) -> Result<Vec<u8>> {
-    socket.write_all(&[&u32::try_from(request.len())?.to_be_bytes(), request].concat())?;
-    let mut length = [0; 4];
-    socket.read_exact(&mut length)?;
-    let mut response = vec![0; u32::from_be_bytes(length).try_into()?];
-    socket.read_exact(&mut response)?;
-    Ok(response)
 }
 
 #[test]
@@ -72,4 +68,35 @@ fn the_frames_have_their_promised_bytes() -> Result {
     // Only a frame of forwarded commands may be larger than 1 MiB.
     assert!(exchange(&sockets[0], &vec![0xff; (1 << 20) + 1]).is_err());
     shut_down(&[leader, other])
+}
+
+#[test]
+fn a_prepared_directory_opens_and_its_node_responds_with_its_identity() -> Result {
+    let cluster = Cluster::new(1, 0)?;
+    copy_sample("prepared", &cluster)?;
+    let address = &cluster.addresses[0];
+    let cluster_id = prepare(&cluster.config(0), "sample", 1, address, SHORT)?;
+    assert_eq!(cluster_id, "sample.VYxP2FH4QNWfb-ibV7rsRA");
+    let (node, _) = cluster.start(0)?;
+    node.caught_up(WAIT).wait()?;
+    let identity = format!("1@{address}:VYxP2FH4QNWfb-ibV7rsRA\nsample.VYxP2FH4QNWfb-ibV7rsRA\n");
+    assert_eq!(exchange(connect(address)?, IDENTIFY)?, identity.as_bytes());
+    shut_down(&[node])
+}
+
+#[test]
+fn a_node_that_is_not_formatted_responds_with_its_id_and_serves_nothing_else() -> Result {
+    let cluster = Cluster::unformatted(2)?;
+    let address = &cluster.addresses[1];
+    let nodes = in_parallel(0..2, |id| {
+        if id == 0 {
+            wait_until("node 1 listens", || connect(address).is_ok());
+            assert_eq!(exchange(connect(address)?, IDENTIFY)?, b"1\n");
+            for request in [&b"\xff\xfc\0"[..], b"\xff\xfe", b"\xff\xffa command"] {
+                exchange(connect(address)?, request).unwrap_err();
+            }
+        }
+        Ok(cluster.join(id, cluster.config(id))?.0)
+    })?;
+    shut_down(&nodes)
 }

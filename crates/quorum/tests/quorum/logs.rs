@@ -1,6 +1,7 @@
 //! The mistakes that no call reports, so that only the log shows them.
 
 use crate::cluster::{Cluster, Hooked, Log, Result, WAIT, shut_down, unknown};
+use crate::warnings::Warnings;
 use kafka_coordination_quorum::{Config, ErrorKind, Node};
 use std::fs::{self, File};
 use std::path::Path;
@@ -11,12 +12,10 @@ fn log_to(path: &Path) -> Result<impl Subscriber + use<>> {
     Ok(log.with_ansi(false).with_writer(File::create(path)?).finish())
 }
 
-/// A node logs on its own thread, which only a global subscriber reaches. So this is one test.
 #[test]
 fn a_failure_that_nobody_awaits_and_a_lone_voter_are_logged() -> Result {
     let cluster = Cluster::new(2, 1)?;
-    let path = cluster.directory(0).join("log");
-    tracing::subscriber::set_global_default(log_to(&path)?)?;
+    let warnings = Warnings::from_now();
 
     // Node 0 is the only voter, and node 1 is an observer.
     for (id, count, is_warned) in [(0, 2, true), (0, 1, false), (1, 2, false)] {
@@ -32,6 +31,6 @@ fn a_failure_that_nobody_awaits_and_a_lone_voter_are_logged() -> Result {
         |name: &str, _| if name == "apply" { Err("this is not awaited".into()) } else { Ok(()) };
     let node = Node::start(cluster.config(0), Hooked(Log::default(), hook))?;
     assert_eq!(unknown(node.propose("a", WAIT).wait()), ErrorKind::Stopped);
-    assert!(fs::read_to_string(path)?.contains("this is not awaited"));
+    assert_eq!(warnings.count(&["this is not awaited"]), 1);
     Ok(())
 }

@@ -12,15 +12,22 @@
 )]
 
 mod cluster;
+mod config;
 mod faults;
+mod first_start;
 mod formats;
 mod guide;
 mod lifecycle;
 mod logs;
+mod mutual_tls;
+mod peers;
+mod processes;
 mod proposals;
+mod relay;
 #[allow(deprecated, clippy::all, clippy::pedantic, reason = "it stays as it is")]
 #[path = "../../../../tests/released/programs/linked_quorum.rs"]
 mod released_program;
 mod server;
 mod state_machine;
 mod voters;
+mod warnings;

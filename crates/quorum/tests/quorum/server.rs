@@ -1,17 +1,26 @@
-//! A server on Tokio with a persistent store, which `faults.rs` runs as a process.
+//! A server on Tokio with a persistent store, which `processes.rs` runs as a process.
 //!
 //! It proposes commands all the time, and prints the result of each. It takes orders as lines on its
 //! standard input, and shuts down at the end of that.
 
 use crate::cluster::{Log, Result, WAIT};
+use crate::mutual_tls::set_guard;
 use kafka_coordination_quorum::{
-    Config, Node, ProposeError, SnapshotReader, SnapshotWriter, StateMachine,
+    Config, Node, ProposeError, SnapshotReader, SnapshotWriter, StateMachine, prepare,
 };
 use std::fs::File;
 use std::io::{self, Seek, Write};
 use std::path::Path;
 use std::time::Duration;
-use std::{process, thread};
+use std::{env, process, thread};
+
+/// This test is the server, if it has the variable [`SERVER`]. Released builds have the same two.
+pub(crate) const TEST: &str = "no_acknowledged_command_is_lost_or_applied_twice";
+/// Its lines are `ID.START`, which makes the commands of a process unique, the directory, and the nodes.
+pub(crate) const SERVER: &str = "QUORUM_SERVER";
+pub(crate) const TLS_STEP: &str = "QUORUM_TLS_STEP";
+/// With this variable, the server prepares its directory, and makes itself a voter.
+pub(crate) const CLUSTER_NAME: &str = "QUORUM_CLUSTER_NAME";
 
 /// The time limit of each client, in milliseconds. The short ones end at each stage of a proposal.
 const TIMEOUTS_MS: [u64; 6] = [3, 20, 200, 1_000, 5_000, 20_000];
@@ -43,15 +52,27 @@ impl StateMachine for Store {
     }
 }
 
-/// `name` makes the commands of this process unique.
-pub(crate) fn run(name: &str, directory: &Path, nodes: &[&str]) -> Result {
+pub(crate) fn run(server: &str) -> Result {
     tracing_subscriber::fmt().with_ansi(false).with_writer(io::stderr).init();
-    let log = Log::default();
-    let path = directory.join("store");
-    let file = File::options().write(true).create(true).truncate(false).open(path)?;
+    let [name, directory, ref nodes @ ..] = server.lines().collect::<Vec<_>>()[..] else {
+        return Err("the server lacks its name or its directory".into());
+    };
     let mut config = Config::new(directory, nodes.iter().copied());
     config.records_per_snapshot = 50;
     config.snapshot_retention = Duration::from_secs(1);
+    set_guard(&mut config, env::var(TLS_STEP)?.parse()?)?;
+    let cluster_name = env::var(CLUSTER_NAME).ok();
+    if let Some(cluster_name) = &cluster_name {
+        let id: u8 = name.split('.').next().unwrap().parse()?;
+        let address = nodes[usize::from(id)];
+        println!(
+            "\nprepared {}",
+            prepare(&config, cluster_name, id.into(), address, Duration::MAX)?
+        );
+    }
+    let log = Log::default();
+    let path = Path::new(directory).join("store");
+    let file = File::options().write(true).create(true).truncate(false).open(path)?;
     let node = Node::start(config, Store { log: log.clone(), file })?;
     let stopped = node.stopped();
     thread::spawn(move || {
@@ -63,6 +84,9 @@ pub(crate) fn run(name: &str, directory: &Path, nodes: &[&str]) -> Result {
 
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_time().build()?;
+    if cluster_name.is_some() {
+        runtime.block_on(node.become_voter(Duration::MAX))?;
+    }
     let clients = TIMEOUTS_MS.map(|ms| {
         let (name, timeout) = (format!("{name}-{ms}"), Duration::from_millis(ms));
         runtime.spawn(propose(node.clone(), log.clone(), name, timeout))

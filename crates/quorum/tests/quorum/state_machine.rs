@@ -4,7 +4,7 @@ use crate::cluster::{
     Cluster, Hooked, Log, Result, WAIT, commit, not_applied, shut_down, unknown, wait_until,
 };
 use kafka_coordination_quorum::{
-    Config, ErrorKind, Node, SnapshotReader, SnapshotWriter, StateMachine,
+    Config, ErrorKind, Node, SnapshotReader, SnapshotWriter, StateMachine, copy_state,
 };
 use std::error::Error as _;
 use std::io;
@@ -42,11 +42,16 @@ fn each_start_restores_a_store_that_is_ahead_and_applies_the_rest_again() -> Res
     Ok(())
 }
 
+fn records_of_many_batches() -> Vec<String> {
+    let mut records: Vec<_> = (0..2_500).map(|index| index.to_string()).collect();
+    records.splice(7..7, [String::new(), "x".repeat(3 << 20)]);
+    records
+}
+
 #[test]
 fn a_snapshot_of_many_batches_is_restored_in_order() -> Result {
     let cluster = Cluster::new(1, 1)?;
-    let mut records: Vec<_> = (0..2_500).map(|index| index.to_string()).collect();
-    records.splice(7..7, [String::new(), "x".repeat(3 << 20)]);
+    let mut records = records_of_many_batches();
     let log = Log::default();
     let node = Node::start(with_snapshots(&cluster, 4), log.clone())?;
     log.0.lock().unwrap().clone_from(&records);
@@ -121,4 +126,38 @@ fn a_restore_that_fails_or_leaves_records_unread_fails_the_start() -> Result {
         assert!(error.to_string().contains(reason), "{error}");
     }
     Ok(())
+}
+
+#[test]
+fn a_state_is_copied_without_a_node() -> Result {
+    let source = Log::default();
+    source.0.lock().unwrap().extend(records_of_many_batches());
+    let target = Log::default();
+    target.0.lock().unwrap().push("replaced".into());
+    let (record, calls) = mpsc::channel();
+    let hook = |name: &str, offset| Ok(record.send(format!("{name} {offset}"))?);
+    copy_state(&mut Hooked(source, hook), &mut Hooked(target.clone(), hook), 7)?;
+    assert!(target.commands() == records_of_many_batches());
+    assert_eq!(calls.try_iter().collect::<Vec<_>>(), ["snapshot 7", "restore 7"]);
+    copy_state(&mut Log::default(), &mut target.clone(), 0)?;
+    assert_eq!(target.commands(), [""; 0]);
+    Ok(())
+}
+
+#[test]
+fn a_copy_of_a_state_fails_where_a_node_would_stop() {
+    let mut fails = Hooked(Log::default(), |_: &str, _| Err("no store".into()));
+    let mut panics = Hooked(Log::default(), |_: &str, _| panic!("no store"));
+    for (result, method, reason) in [
+        (copy_state(&mut Keeps, &mut Keeps, 1), "restore", "unread"),
+        (copy_state(&mut Keeps, &mut fails, 1), "restore", "no store"),
+        (copy_state(&mut Keeps, &mut panics, 1), "restore", "no store"),
+        (copy_state(&mut fails, &mut Log::default(), 1), "snapshot", "no store"),
+        (copy_state(&mut panics, &mut Log::default(), 1), "snapshot", "no store"),
+    ] {
+        let error = result.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::StateMachine);
+        let text = error.to_string();
+        assert!(text.contains(method) && text.contains(reason), "{text}");
+    }
 }
