@@ -323,12 +323,17 @@
 //! hash changes, the group is rebalanced. Consumer groups (KIP-848), share groups (KIP-932) and
 //! streams groups (KIP-1071) all work this way.
 //!
+//! The hashes equal Kafka's. Kafka has released the second design of KIP-1101, with XXH3 and one
+//! stored hash for each group. `DraftTopicHash` is only for the study of the first design.
+//!
 //! [`Subscriptions`] indexes the topics of all groups, and returns the groups that a change
 //! affects. In addition, the host keeps a [`GroupMetadata`] for each group. The example at the top
 //! of this page shows both through a join and a heartbeat.
 //!
-//! A host that needs only the hash calls [`TopicHash::of`] for each topic, and [`MetadataHash::of`]
-//! for the group. These two keep no state:
+//! A host that needs only the hash calls [`TopicHash::of`] for each topic that a member subscribes to,
+//! and leaves out those that do not exist. It passes the names and their hashes to
+//! [`MetadataHash::of`], in any order. It stores the result in the group's record, and rebalances the
+//! group when a new one differs. These two calls keep no state:
 //!
 //! ```
 //! use kafka_coordination::TopicId;
