@@ -44,7 +44,7 @@
 //!
 //! # Where to start
 //!
-//! **Before you write code, read the table in `docs/embedding.md`**, in the crate's source. It gives
+//! **Before you write code, read `docs/embedding.md`**, in the crate's source. It gives
 //! each kind of broker one way in, with its guide, its features and its example. Most take one of these:
 //!
 //! - [`wire::standalone`] has one type that is a whole broker on one node, with producers, transactions

@@ -6,7 +6,7 @@
 //! comes out.
 //!
 //! **These types reject transactional batches.** A broker that has or wants transactions takes [the
-//! `broker` layer](crate::broker) instead. The table in `docs/embedding.md` has each broker's way.
+//! `broker` layer](crate::broker) instead. `docs/embedding.md` has each broker's way.
 //!
 //! ```
 //! use kafka_coordination::producer::{
