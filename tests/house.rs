@@ -333,6 +333,20 @@ fn each_published_package_has_the_licence() {
     }
 }
 
+/// The most words that the Markdown may have, as `wc -w` counts them.
+const WORDS_MAX: usize = 59_000;
+
+/// The formats of the vectors and the table of edge cases are only looked up, and do not count.
+#[test]
+fn the_manual_stays_within_its_cap_on_words() {
+    let is_counted = |path: &Path| {
+        !path.starts_with("tests/golden") && path != Path::new("docs/deviations-edge-cases.md")
+    };
+    let counted = pages().into_iter().filter(|(path, _)| is_counted(path));
+    let words: usize = counted.map(|(_, page)| page.split_whitespace().count()).sum();
+    assert!(words <= WORDS_MAX, "{words} words exceed {WORDS_MAX}: leave out what stands twice");
+}
+
 #[test]
 fn the_readme_shows_the_output_of_the_tour() {
     let readme = include_str!("../README.md").lines();
