@@ -90,9 +90,11 @@ def subject(count: int, log: Path) -> check.Subject:
 
 
 def copies(report: Report, brokers: Brokers, launcher: Launcher, kind: Kind) -> None:
-    """Each topic has partitions on both brokers, and the two groups have different coordinators.
+    """For the Java client and confluent-kafka: on two brokers of `examples/broker_layer`, each is killed during writes,
+    and before commits and an abort. Each input is copied once.
 
-    So whichever broker is killed, it has partitions of the transaction, and once also its coordinator.
+    Each topic has partitions on both brokers, and the two groups have different coordinators. So whichever broker is
+    killed, it has partitions of the transaction, and once also its coordinator.
     """
     pipeline = Pipeline(launcher, kind, count=RECORDS)
     for node in (0, 1):
