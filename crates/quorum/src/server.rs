@@ -106,6 +106,8 @@ pub(crate) struct Server<D, S> {
     /// When to warn, unless this node leads or fetches from a leader by then.
     leader_deadline: Instant,
     following: Option<Following>,
+    /// When a leader has last served a fetch of this node.
+    fetched_at: Instant,
     /// No proposal is sent before this time.
     retry_at: Option<Instant>,
     is_shutting_down: bool,
@@ -137,6 +139,7 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
             pause: Duration::ZERO,
             leader_deadline: Instant::now() + WARNING_INTERVAL,
             following: None,
+            fetched_at: Instant::now(),
             retry_at: None,
             is_shutting_down: false,
         }
@@ -214,7 +217,9 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         if !self.following.as_ref().is_none_or(follows) {
             self.follow(None);
         }
-        let progress = progress(&self.host, self.following.is_some());
+        // An observer stays the follower of a leader that is gone, and its probe would call it ready.
+        let is_recent = self.fetched_at.elapsed() < self.peers.timeout;
+        let progress = progress(&self.host, self.following.is_some() && is_recent);
         self.shared.with(|calls| calls.report(progress));
     }
 
@@ -390,6 +395,7 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
     fn accept_response(&mut self, from: &Address, result: Result<Called>) -> Result<Response> {
         let (response, connection) = result?;
         if let Some(epoch) = epoch_of_successful_fetch(&response) {
+            self.fetched_at = Instant::now();
             self.leader_deadline = Instant::now() + WARNING_INTERVAL;
             // The voters in the log of a node that lags may lack the leader, or its address.
             let address = connection.as_ref().map(|it| it.route.address);
