@@ -55,13 +55,14 @@ struct Guarded {
     /// Strangers at the port must not hide that this node is refused.
     inbound_warning: Throttle,
     outbound_warning: Throttle,
+    panic_warning: Throttle,
 }
 
 impl Gate {
     pub(crate) fn new(guard: Box<dyn Guard>) -> Self {
-        let (inbound_warning, outbound_warning) = Default::default();
+        let (inbound_warning, outbound_warning, panic_warning) = Default::default();
         let guard = AssertUnwindSafe(guard);
-        Self(Some(Arc::new(Guarded { guard, inbound_warning, outbound_warning })))
+        Self(Some(Arc::new(Guarded { guard, inbound_warning, outbound_warning, panic_warning })))
     }
 
     pub(crate) const fn is_guarded(&self) -> bool {
@@ -79,16 +80,27 @@ impl Gate {
         let peer = stream.peer_addr()?;
         let limit = Arc::new(Mutex::new(Limit { deadline, owner: None }));
         let socket = Socket::new(stream, Arc::clone(&limit));
+        let gate = self.clone();
         let Some(guarded) = self.0.clone() else {
-            return Ok(Frames { stream: Box::new(socket), limit, handshake: None });
+            return Ok(Frames { stream: Box::new(socket), gate, limit, handshake: None });
         };
-        let stream = catch_panic(|| match host {
+        let stream = self.call(|| match host {
             Some(host) => Ok(guarded.guard.connect(host, socket)?),
             None => Ok(guarded.guard.accept(socket)?),
         });
         let handshake = Handshake { guarded, peer, is_outbound: host.is_some() };
         let stream = stream.map_err(|error| handshake.fail(error))?;
-        Ok(Frames { stream, limit, handshake: Some(handshake) })
+        Ok(Frames { stream, gate, limit, handshake: Some(handshake) })
+    }
+
+    /// Runs code of the guard. A panic becomes an `io::Error`, so that no caller blames the peer.
+    fn call<T>(&self, call: impl FnOnce() -> Result<T>) -> Result<T> {
+        catch_panic(|| Ok(call())).unwrap_or_else(|error| {
+            if self.0.as_ref().is_some_and(|guarded| guarded.panic_warning.is_due()) {
+                tracing::warn!(%error, "a guarded connection is closed, since its guard has failed");
+            }
+            Err(io::Error::other(error).into())
+        })
     }
 }
 
@@ -137,6 +149,7 @@ impl Handshake {
 /// Drop it after an error.
 pub(crate) struct Frames {
     stream: Box<dyn GuardedStream>,
+    gate: Gate,
     limit: Arc<Mutex<Limit>>,
     handshake: Option<Handshake>,
 }
@@ -177,7 +190,7 @@ impl Frames {
         transfer: impl FnOnce(&mut dyn GuardedStream) -> Result<T>,
     ) -> Result<T> {
         lock(&self.limit).deadline = deadline;
-        catch_panic(|| transfer(&mut *self.stream)).map_err(|error| match &self.handshake {
+        self.gate.call(|| transfer(&mut *self.stream)).map_err(|error| match &self.handshake {
             Some(handshake) => handshake.fail(error),
             None => error,
         })
@@ -189,7 +202,7 @@ impl Drop for Frames {
     fn drop(&mut self) {
         lock(&self.limit).deadline = Instant::now();
         let stream = mem::replace(&mut self.stream, Box::new(io::empty()));
-        let _is_printed_by_the_hook = catch_panic(|| {
+        let _is_logged = self.gate.call(|| {
             drop(stream);
             Ok(())
         });
