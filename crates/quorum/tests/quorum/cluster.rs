@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{fs, process, thread};
@@ -250,6 +251,18 @@ impl StateMachine for Log {
 
 /// A [`Log`] that first passes the name and the offset of each call to a hook.
 pub(crate) struct Hooked<F>(pub(crate) Log, pub(crate) F);
+
+/// A state whose `apply` hangs from this offset on, until the sender is dropped.
+pub(crate) fn hanging_from(first: i64) -> (Sender<()>, Hooked<impl FnMut(&str, i64) -> Result>) {
+    let (release, released) = mpsc::channel();
+    let hook = move |name: &str, offset| {
+        if name == "apply" && offset >= first {
+            released.recv().unwrap_err();
+        }
+        Ok(())
+    };
+    (release, Hooked(Log::default(), hook))
+}
 
 impl<F: FnMut(&str, i64) -> Result> StateMachine for Hooked<F> {
     fn apply(&mut self, offset: i64, command: &[u8]) -> Result<Vec<u8>> {

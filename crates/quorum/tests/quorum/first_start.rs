@@ -1,14 +1,14 @@
 //! `prepare` and `become_voter`, with real nodes and with peers that respond as the test says.
 
 use crate::cluster::{
-    Cluster, Hooked, Log, Result, SHORT, WAIT, commit, free_address, in_parallel, shut_down,
+    Cluster, Log, Result, SHORT, WAIT, commit, free_address, hanging_from, in_parallel, shut_down,
     wait_until,
 };
 use crate::peers::{IDENTIFY, Peer, read_frame, write_frame};
 use crate::warnings::Warnings;
 use kafka_coordination_quorum::{DynamicVoter, ErrorKind, Node, prepare};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fs, thread};
 
@@ -183,7 +183,7 @@ fn the_loss_of_all_disks_gives_another_cluster_id() -> Result {
     Ok(())
 }
 
-/// What a mock responds when it is asked who it is.
+/// The response of a mock to [`IDENTIFY`].
 #[derive(Clone, Copy, Debug)]
 enum Answer<'a> {
     Unformatted(i32),
@@ -451,15 +451,9 @@ fn a_node_is_no_voter_before_its_state_has_caught_up() -> Result {
     let cluster = Cluster::new(2, 1)?;
     let (leader, _) = cluster.start(0)?;
     let response = commit(&leader, "a")?;
-    let (release, released) = mpsc::channel::<()>();
-    let hook = move |name: &str, _| {
-        if name == "apply" {
-            released.recv().unwrap_err();
-        }
-        Ok(())
-    };
-    let log = Log::default();
-    let node = Node::start(cluster.config(1), Hooked(log.clone(), hook))?;
+    let (release, state) = hanging_from(0);
+    let log = state.0.clone();
+    let node = Node::start(cluster.config(1), state)?;
     let error = node.become_voter(Duration::from_secs(2)).wait().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TimedOut);
     assert_eq!(leader.status().voters, cluster.nodes[..1]);
