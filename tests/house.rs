@@ -377,7 +377,8 @@ fn the_guides_show_the_code_that_the_tests_run() {
     for (guide, files) in [
         ("broker-layer", folder("examples/broker_layer")),
         ("modules/group", folder("examples/stored_groups")),
-        ("modules/kraft", folder("crates/quorum/tests")),
+        ("modules/kraft", ["crates/quorum/examples", "crates/quorum/tests"].map(folder).concat()),
+        ("modules/kraft-operations", folder("crates/quorum/tests")),
         ("modules/kraft-host", folder("crates/quorum/src")),
         ("shared-storage", vec![include_str!("../examples/sql_rows.rs").into()]),
     ] {

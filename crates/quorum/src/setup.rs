@@ -37,7 +37,8 @@ pub struct Config {
     /// The most proposals of this node that have no result yet. The default is 10,000.
     pub max_open_proposals: usize,
     /// The `HOST:PORT` to listen on, which may be a wildcard such as `0.0.0.0:9093`. By default the
-    /// node listens on the address at which the others reach it, whose name must then resolve.
+    /// node listens on each address of its advertised name, which must then resolve at the start.
+    /// A leader that changes the voters or calls `become_voter` connects to its advertised address.
     pub listen_address: Option<String>,
     /// How long a follower does without its leader before it starts an election, and how long a
     /// request may take. An election has half of that time. Raise it for slow disks or links. The

@@ -1,20 +1,45 @@
 //! The code of `docs/modules/kraft.md`. `tests/house.rs` compares it with that page.
 
+#[path = "../../examples/mutual_tls/host.rs"]
 mod host;
 
-use crate::cluster::{Cluster, Result, free_address, shut_down};
-use kafka_coordination_quorum::{DynamicVoter, bootstrap, format};
+use crate::cluster::{Cluster, Result, WAIT, commit, free_address, in_parallel, shut_down};
+use crate::mutual_tls::{LAST_STEP, set_guard};
+use host::Topics;
+use kafka_coordination_quorum::{Config, DynamicVoter, Node, bootstrap, copy_state, format};
 
 #[tokio::test]
-async fn the_host_of_the_guide_writes_and_reads_on_a_follower_and_after_a_restart() -> Result {
-    let cluster = Cluster::new(2, 1)?;
-    let (leader, log) = cluster.start(0)?;
-    let directory = cluster.directory(1);
-    for _ in 0..2 {
-        assert_eq!(host::run(&directory.to_string_lossy(), &cluster.addresses).await?, 1);
+async fn the_host_of_the_guide_writes_and_reads_on_each_node_and_after_a_restart() -> Result {
+    let cluster = Cluster::unformatted(3)?;
+    let start = |id: usize| {
+        let mut config = cluster.config(id);
+        set_guard(&mut config, LAST_STEP)?;
+        host::start(config, id.try_into()?, &cluster.addresses[id])
+    };
+    let (nodes, _): (Vec<_>, Vec<_>) = in_parallel(0..3, start)?.into_iter().unzip();
+    commit(&nodes[0], "orders")?;
+    for node in &nodes {
+        // A slow machine can cause an election.
+        let responses = [host::create(node, "orders").await, host::create(node, "orders").await];
+        assert!(responses.contains(&"exists".into()), "{responses:?}");
     }
-    assert_eq!(log.commands(), ["orders"; 2]);
-    shut_down(&[leader])
+    shut_down(&nodes)?;
+    let (nodes, states): (Vec<_>, Vec<_>) = in_parallel(0..3, start)?.into_iter().unzip();
+    for topics in states {
+        assert_eq!(Vec::from_iter(&*topics.0.lock().unwrap()), [b"orders"]);
+    }
+    shut_down(&nodes)
+}
+
+#[test]
+fn the_state_of_the_guide_survives_a_snapshot() -> Result {
+    let mut source = Topics::default();
+    source.0.lock().unwrap().insert("orders".into());
+    let mut target = Topics::default();
+    target.0.lock().unwrap().insert("stale".into());
+    copy_state(&mut source, &mut target, 1)?;
+    assert_eq!(*source.0.lock().unwrap(), *target.0.lock().unwrap());
+    Ok(())
 }
 
 #[tokio::test]
@@ -29,6 +54,8 @@ async fn the_setup_of_the_guide_gives_a_quorum() -> Result {
     // On each of the first voters, with the lines of all of them.
     let voters = lines.iter().map(|line| line.parse());
     bootstrap(directory, &voters.collect::<Result<Vec<DynamicVoter>, _>>()?)?;
-    assert_eq!(host::run(directory, &[address]).await?, 1);
-    Ok(())
+    let node = Node::start(Config::new(directory, [address]), Topics::default())?;
+    node.caught_up(WAIT).await?;
+    assert_eq!(host::create(&node, "orders").await, "created");
+    shut_down(&[node])
 }

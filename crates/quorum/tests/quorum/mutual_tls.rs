@@ -21,7 +21,7 @@ fn certificates(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/quorum/certificates").join(name)
 }
 
-/// Accepts connections with and without TLS, so it authenticates nobody.
+/// Accepts connections with and without TLS, so it authenticates no peer.
 struct Transition {
     tls: Tls,
     connects_by_tls: bool,
