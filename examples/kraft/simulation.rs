@@ -2,12 +2,11 @@
 
 #[path = "disk.rs"]
 pub(crate) mod disk;
+#[path = "state.rs"]
+mod state;
 
-use super::host::{
-    DEFAULT_FETCH_TIMEOUT_MS, Disk, Host, Outcome, Output, Result, Settings, bootstrap, format,
-    voter_node,
-};
-use super::state_machine::StateMachine;
+use super::host::{DEFAULT_FETCH_TIMEOUT_MS, Host, Outcome, Output, Result, Settings};
+use super::storage::{Disk, bootstrap, format, voter_node};
 use bytes::Bytes;
 use disk::MemoryDisk;
 use kafka_coordination::kraft::format::Address;
@@ -17,6 +16,7 @@ use kafka_coordination::kraft::{ChangeError, Correlation, ReplicaRole, Reply};
 use kafka_coordination::{
     Clock, ErrorCode, ManualClock, Random, RequestId, SeededRandom, Timestamp,
 };
+use state::CheckedState;
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
@@ -85,6 +85,10 @@ pub(crate) enum Input {
     Request(RequestId, Request),
     Response(Correlation, Response),
     Timeout,
+    /// The node takes a step of its own.
+    Step,
+    /// The flush in the background takes a step.
+    FlushStep,
     Command(RequestId, Bytes),
     AddVoter(RequestId, VoterNode),
     RemoveVoter(RequestId, ReplicaKey),
@@ -92,7 +96,7 @@ pub(crate) enum Input {
 
 /// Messages are values here. Between processes they are bytes, as in `crates/quorum/src/server.rs`.
 fn handle(
-    host: &mut Host<MemoryDisk, SeededRandom, StateMachine>,
+    host: &mut Host<MemoryDisk, SeededRandom, CheckedState>,
     input: Input,
     clock: &ManualClock,
 ) -> Result<()> {
@@ -102,8 +106,12 @@ fn handle(
             let size = |snapshot| host.disk.snapshots().get(&snapshot).copied();
             replica.handle_request(id, CLUSTER_ID, &request, size, random, now);
         }
-        Input::Response(correlation, response) => host.handle_response(correlation, response, now),
+        Input::Response(correlation, response) => {
+            host.handle_response(correlation, response, now).map_or(Ok(()), Err)?;
+        }
         Input::Timeout => replica.handle_timeout(random, now),
+        Input::Step => host.step(clock)?,
+        Input::FlushStep => host.disk.advance_flush(),
         Input::Command(id, command) => _ = host.submit(id, command, now),
         Input::AddVoter(id, VoterNode { key: voter, endpoints, .. }) => {
             let acknowledge = Acknowledge::Committed;
@@ -121,9 +129,15 @@ pub(crate) struct Node {
     pub(crate) voter: VoterNode,
     pub(crate) disk: MemoryDisk,
     /// `None` after a crash.
-    pub(crate) host: Option<Host<MemoryDisk, SeededRandom, StateMachine>>,
+    pub(crate) host: Option<Host<MemoryDisk, SeededRandom, CheckedState>>,
     /// Whether all messages from and to other nodes are lost.
     pub(crate) is_cut_off: bool,
+    /// The longest time between two steps of its own, and between two of a flush.
+    pub(crate) max_step_ms: u32,
+    pub(crate) max_flush_step_ms: u32,
+    /// Whether an [`Input::Step`] is on its way, and an [`Input::FlushStep`].
+    awaits_step: bool,
+    awaits_flush_step: bool,
 }
 
 pub(crate) struct Quorum {
@@ -183,7 +197,17 @@ impl Quorum {
         let mut disk = MemoryDisk::new(self.below(u32::MAX).into());
         let voter =
             voter_node(&format(&mut disk, (CLUSTER_ID, id), address(id), &mut self.random)?);
-        self.nodes.insert(id, Node { voter, disk, host: None, is_cut_off: false });
+        let node = Node {
+            voter,
+            disk,
+            host: None,
+            is_cut_off: false,
+            max_step_ms: 0,
+            max_flush_step_ms: 0,
+            awaits_step: false,
+            awaits_flush_step: false,
+        };
+        self.nodes.insert(id, node);
         Ok(())
     }
 
@@ -206,10 +230,11 @@ impl Quorum {
         let addresses: Vec<_> = self.nodes.keys().copied().map(address).collect();
         let random = SeededRandom::new(self.below(u32::MAX).into());
         let disk = self.node(id)?.disk.clone();
-        let state = StateMachine::default();
+        let state = CheckedState::default();
         match Host::start(self.settings, &addresses, state, disk, random, &self.clock) {
             Ok(host) => {
                 self.node(id)?.host = Some(host);
+                self.schedule_steps(id)?;
                 self.send_outputs(id)
             }
             Err(error) => self.handle_failure(id, &*error),
@@ -221,6 +246,17 @@ impl Quorum {
         node.host = None;
         node.disk.lose_power();
         Ok(())
+    }
+
+    /// The process ends, while the machine runs on. Its flush finishes first, as that of files does.
+    pub(crate) fn exit(&mut self, id: i32) -> Result<()> {
+        let node = self.node(id)?;
+        node.host = None;
+        let flushed = node.disk.finish_flush();
+        if node.disk.has_failed() {
+            return self.crash(id);
+        }
+        if node.disk.take_failed_sync() { Ok(()) } else { Ok(flushed?) }
     }
 
     /// Sends the request of a client, which also reaches a node that is cut off.
@@ -236,7 +272,7 @@ impl Quorum {
         loop {
             let arrival = self.messages.keys().next().map(|&(time, _)| (time, None));
             let timers = self.nodes.iter().filter_map(|(&id, node)| {
-                Some((node.host.as_ref()?.replica.next_deadline()?.as_millis(), Some(id)))
+                Some((node.host.as_ref()?.next_deadline()?.as_millis(), Some(id)))
             });
             let next = arrival.into_iter().chain(timers).min().filter(|&(time, _)| time <= end);
             let time = next.map_or(end, |(time, _)| time);
@@ -251,6 +287,8 @@ impl Quorum {
 
     fn deliver(&mut self, id: i32, input: Input) -> Result<()> {
         let node = self.nodes.get_mut(&id).ok_or("there is no such node")?;
+        node.awaits_step &= !matches!(input, Input::Step);
+        node.awaits_flush_step &= !matches!(input, Input::FlushStep);
         let Some(host) = &mut node.host else {
             // The connection is refused.
             if let Input::Request(request, ..) = input
@@ -268,17 +306,37 @@ impl Quorum {
             usize::from(is_chunk && host.replica.log().end() != log_end);
         // What a node has sent before its crash still arrives.
         self.send_outputs(id)?;
-        result.or_else(|error| self.handle_failure(id, &*error))
+        match result {
+            Err(error) => self.handle_failure(id, &*error),
+            // A node outlives a read that has failed, but not the loss of its power.
+            Ok(()) if self.node(id)?.disk.has_failed() => self.crash(id),
+            Ok(()) => self.schedule_steps(id),
+        }
+    }
+
+    fn schedule_steps(&mut self, id: i32) -> Result<()> {
+        let node = self.node(id)?;
+        if node.host.as_ref().is_some_and(Host::has_steps) && !node.awaits_step {
+            node.awaits_step = true;
+            let bound = node.max_step_ms + 1;
+            let delay_ms = self.below(bound);
+            self.send_after(delay_ms, id, Input::Step);
+        }
+        let node = self.node(id)?;
+        if node.disk.is_flushing() && !node.awaits_flush_step {
+            node.awaits_flush_step = true;
+            let bound = node.max_flush_step_ms + 1;
+            let delay_ms = self.below(bound);
+            self.send_after(delay_ms, id, Input::FlushStep);
+        }
+        Ok(())
     }
 
     /// A node exits when a sync fails, and crashes when its disk loses power. Any other error is a bug.
     fn handle_failure(&mut self, id: i32, error: &dyn std::error::Error) -> Result<()> {
-        if self.node(id)?.disk.take_failed_sync() {
-            self.node(id)?.host = None;
-            return Ok(());
-        }
-        if self.node(id)?.disk.has_failed() {
-            return self.crash(id);
+        let disk = &self.node(id)?.disk;
+        if disk.has_failed() || disk.take_failed_sync() {
+            return self.exit(id);
         }
         Err(format!("node {id}: {error}").into())
     }
@@ -303,7 +361,10 @@ impl Quorum {
                 }
                 Output::Reply(id, reply, bytes) => {
                     let (to, correlation) = self.senders.remove(&id).ok_or("a second response")?;
-                    if self.are_connected(from, to) {
+                    // Only a disk without power fails to read here, and then the node crashes.
+                    if let Ok(bytes) = bytes
+                        && self.are_connected(from, to)
+                    {
                         self.send(to, Input::Response(correlation, reply.into_response(bytes)?));
                     }
                 }
@@ -321,6 +382,10 @@ impl Quorum {
 
     fn send(&mut self, to: i32, input: Input) {
         let delay_ms = 1 + self.below(self.max_delay_ms);
+        self.send_after(delay_ms, to, input);
+    }
+
+    fn send_after(&mut self, delay_ms: u32, to: i32, input: Input) {
         let arrival = self.clock.monotonic().as_millis() + i64::from(delay_ms);
         self.messages.insert((arrival, self.next_number), (to, input));
         self.next_number += 1;

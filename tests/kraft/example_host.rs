@@ -62,6 +62,7 @@ mod server;
 #[path = "../../crates/quorum/src/socket.rs"]
 mod socket;
 
+mod background;
 #[cfg(feature = "wire")]
 mod forwarding;
 #[cfg(feature = "wire")]
@@ -77,6 +78,7 @@ mod routes;
 mod several_addresses;
 #[cfg(feature = "wire")]
 mod slow_lookups;
+mod snapshots;
 #[cfg(feature = "wire")]
 mod under_load;
 
@@ -87,16 +89,17 @@ use crate::seed::storage_seeds;
 use bytes::Bytes;
 #[cfg(feature = "wire")]
 use example::error;
-use example::host::{self, Disk, Outcome, Output, Result, Settings};
+use example::host::{self, Outcome, Output, Result, Settings};
 #[cfg(feature = "wire")]
 use example::machine;
-use example::machine::SnapshotWriter;
 use example::simulation::{Input, Quorum, SETTINGS};
+use example::snapshot::{self, SnapshotWriter};
 use example::state_machine::StateMachine;
-use kafka_coordination::kraft::Fatal;
+use example::storage::{self, Disk, Draft};
 use kafka_coordination::kraft::log::{OffsetAndEpoch, SnapshotHeader};
 use kafka_coordination::kraft::message::Response;
 use kafka_coordination::kraft::voters::{KRaftVersion, VoterSet};
+use kafka_coordination::kraft::{Fatal, ReplicaEffect};
 use kafka_coordination::{Clock, ErrorCode, RequestId, SeededRandom, Timestamp};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,7 +108,7 @@ use std::rc::Rc;
 const NODES: [i32; 4] = [1, 2, 3, 4];
 
 /// The steps of a disk at which it fails, each with the mean number of such steps before that.
-const FAILURES: [(&str, usize); 12] = [
+const FAILURES: [(&str, usize); 13] = [
     ("store the election state", 30),
     ("append", 150),
     ("sync", 100),
@@ -115,6 +118,7 @@ const FAILURES: [(&str, usize); 12] = [
     ("truncate", 4),
     ("read the log", 500),
     ("delete a batch", 25),
+    ("create a draft", 30),
     ("store a snapshot", 15),
     ("read a snapshot", 30),
     ("delete snapshots", 10),
@@ -140,7 +144,10 @@ impl Run {
     fn arm_disk(&mut self, id: i32) {
         let mut choices = Choices::new(self.choices.below(1 << 30) as u64);
         let coverage = Rc::clone(&self.coverage);
-        self.quorum.nodes[&id].disk.0.borrow_mut().fails_at = Box::new(move |step| {
+        let mut disk = self.quorum.nodes[&id].disk.0.borrow_mut();
+        disk.is_slow = true;
+        disk.segment_records = 7;
+        disk.fails_at = Box::new(move |step| {
             let fails = FAILURES.iter().any(|&(name, odds)| name == step && choices.one_in(odds));
             if fails {
                 *coverage.borrow_mut().entry(step).or_default() += 1;
@@ -182,6 +189,17 @@ impl Run {
         };
     }
 
+    fn shut_down(&mut self, id: i32) -> Result<()> {
+        let now = self.quorum.clock.monotonic();
+        if let Some(host) = &mut self.quorum.node(id)?.host {
+            host.replica.shut_down(1_000, now);
+        }
+        self.quorum.request(id, |_| Input::Timeout);
+        self.quorum.advance(self.choices.below(100).try_into()?)?;
+        self.count("a shutdown during a flush", self.quorum.nodes[&id].disk.is_flushing().into());
+        self.quorum.exit(id)
+    }
+
     fn step(&mut self, step: usize) -> Result<()> {
         let id = self.choices.pick(&NODES);
         match self.choices.below(100) {
@@ -193,6 +211,17 @@ impl Run {
             17..=20 => self.quorum.max_delay_ms = self.choices.pick(&[5, 5, 50, 50, 300, 2_500]),
             21..=28 => self.change_voters(id),
             29..=38 => self.list_topics(id),
+            39..=46 => self.quorum.node(id)?.max_step_ms = self.choices.pick(&[0, 0, 20, 300]),
+            47..=54 => {
+                self.quorum.node(id)?.max_flush_step_ms = self.choices.pick(&[0, 20, 300, 2_500]);
+            }
+            55 => self.shut_down(self.quorum.leader().unwrap_or(id))?,
+            // These share a batch.
+            56..=70 => {
+                for name in step..step + 4 {
+                    self.create_topic(self.quorum.leader().unwrap_or(id), name);
+                }
+            }
             _ => {}
         }
         if self.quorum.nodes[&id].host.is_none() {
@@ -204,9 +233,11 @@ impl Run {
             self.create_topic(node, name);
         }
         self.quorum.advance(self.choices.below(300).try_into()?)?;
-        // A node may acknowledge its whole log, so it has to notice the loss of any part.
+        // A node may acknowledge all that it counts as flushed, so it has to notice the loss of any part.
         for host in self.quorum.nodes.values().filter_map(|node| node.host.as_ref()) {
-            assert_eq!(host.disk.synced_end_offset()?, host.replica.log().end_offset());
+            if !host.replica.waits_for().any(|it| matches!(it, ReplicaEffect::Flush { .. })) {
+                assert_eq!(host.disk.synced_end_offset()?, host.replica.log().end_offset());
+            }
         }
         Ok(())
     }
@@ -235,6 +266,8 @@ impl Run {
         for id in NODES {
             let node = self.quorum.node(id)?;
             node.is_cut_off = false;
+            node.max_step_ms = 0;
+            node.max_flush_step_ms = 0;
             node.disk.0.borrow_mut().fails_at = Box::new(|_| false);
             if node.host.is_none() {
                 self.quorum.start(id)?;
@@ -340,6 +373,7 @@ fn no_acknowledged_write_is_lost() {
             "an unknown outcome",
             "a read",
             "an installed snapshot",
+            "a shutdown during a flush",
         ];
         for what in FAILURES.map(|(step, _)| step).iter().chain(&others) {
             assert!(coverage.get(what) > Some(&0), "no run has {what}");
@@ -409,7 +443,7 @@ fn an_observer_of_a_quorum_that_is_formatted_again_stays_stopped() -> Result<()>
     quorum.replace_disk(1)?;
     let voter = quorum.node(1)?;
     let voters = VoterSet::new([voter.voter.clone()]);
-    host::bootstrap(&mut voter.disk, voters, Timestamp::from_millis(0))?;
+    storage::bootstrap(&mut voter.disk, voters, Timestamp::from_millis(0))?;
     quorum.start(1)?;
     let stop = quorum.advance(10_000).unwrap_err().to_string();
     quorum.crash(2)?;
@@ -510,9 +544,10 @@ fn the_records_of_the_bootstrap_checkpoint_are_not_applied() -> Result<()> {
         kraft_version: KRaftVersion::V1,
         voters: Some(VoterSet::new([node.voter.clone()])),
     };
-    let mut snapshot = SnapshotWriter::new(&header, id.epoch, now)?;
+    let mut snapshot =
+        SnapshotWriter::new(node.disk.create_draft(Draft::Own)?, &header, id.epoch, now)?;
     snapshot.write("feature")?;
-    node.disk.store_snapshot(id, &snapshot.finish()?)?;
+    node.disk.store_snapshot(id, Draft::Own, snapshot.finish()?)?;
     quorum.start(1)?;
     quorum.advance(5_000)?;
     let read = quorum.request(1, |id| Input::Command(id, "list".into()));
@@ -528,6 +563,7 @@ fn the_guide_prints_the_code_that_runs_here() {
     let example = unindented(concat!(
         include_str!("../../crates/quorum/src/host.rs"),
         include_str!("../../crates/quorum/src/server.rs"),
+        include_str!("../../crates/quorum/src/storage.rs"),
     ));
     let blocks = include_str!("../../docs/modules/kraft-host.md").split("```rust\n").skip(1);
     let blocks: Vec<_> = blocks.map(|rest| rest.split_once("```").unwrap().0).collect();

@@ -1,4 +1,4 @@
-"""Bugs in the storage of the two programs and of `wire::standalone`. Edits with the same name are one bug."""
+"""Bugs in the storage of the two programs, of the quorum and of `wire::standalone`. Edits with the same name are one bug."""
 
 from typing import NamedTuple
 
@@ -15,7 +15,7 @@ class Bug(NamedTuple):
     @property
     def program(self) -> str:
         prefix = self.name.partition(":")[0]
-        return prefix if prefix in ("controller", "standalone") else "broker"
+        return prefix if prefix in ("controller", "quorum", "standalone") else "broker"
 
 
 def skip(name: str, file: str, statement: str, after: str = "") -> Bug:
@@ -30,6 +30,7 @@ def swap(name: str, file: str, expression: str, wrong: str, after: str = "") -> 
 LOG = "crates/broker/src/log/"
 STORAGE = "crates/broker/src/storage/"
 CONTROLLER = "crates/controller/src/storage/"
+QUORUM = "crates/quorum/src/"
 STANDALONE = "src/wire/standalone/"
 DISK = STORAGE + "disk/mod.rs"
 CLEANER = LOG + "compaction/mod.rs"
@@ -315,5 +316,33 @@ BUGS = [
         "standalone: a checkpoint lacks a topic that is deleted between its steps",
         STANDALONE + "logs.rs",
         "self.deleted_topics.as_mut().map(|topics| topics.insert(id, topic));",
+    ),
+    swap(
+        "quorum: a flush reports the end of the log at its finish",
+        QUORUM + "host.rs",
+        "end_offset",
+        "self.replica.log().end_offset()",
+        "self.replica.flushed(",
+    ),
+    swap("quorum: a flush is reported before it has finished", QUORUM + "flush.rs", "!disk.poll_flush()?", "false"),
+    swap(
+        "quorum: a shared flush covers only the first that waits",
+        QUORUM + "flush.rs",
+        "self.waiting.last()",
+        "self.waiting.first()",
+        "{ let Some(&end_offset) =",
+    ),
+    swap("quorum: a segment begins during a flush", QUORUM + "host.rs", "self.disk.is_segment_full()", "false"),
+    swap(
+        "quorum: a snapshot is made within a batch",
+        QUORUM + "host.rs",
+        "self.delivery.as_ref().is_some_and(Delivery::has_begun)",
+        "false",
+    ),
+    swap(
+        "quorum: a delivery outlasts its log",
+        QUORUM + "host.rs",
+        "self.delivery.take().is_some()",
+        "false",
     ),
 ]

@@ -1,8 +1,10 @@
 //! Makes the type of `state_machine.rs` the state machine of a node.
 
 use super::host::Result;
-use super::machine::{self, SnapshotReader, SnapshotWriter};
+use super::machine;
+use super::snapshot::{SnapshotReader, SnapshotWriter};
 use super::state_machine::StateMachine;
+use std::{io, iter};
 
 impl machine::StateMachine for StateMachine {
     fn apply(&mut self, _: i64, command: &[u8]) -> Result<Vec<u8>> {
@@ -14,7 +16,8 @@ impl machine::StateMachine for StateMachine {
     }
 
     fn restore(&mut self, end_offset: i64, snapshot: &mut SnapshotReader) -> Result<()> {
-        let records: Vec<_> = snapshot.records.by_ref().collect();
+        // That file takes all records at once.
+        let records = iter::from_fn(|| snapshot.next_record()).collect::<io::Result<Vec<_>>>()?;
         // That file may expect only records which its own `snapshot` has returned.
         *self = if end_offset == 0 { Self::default() } else { Self::restore(&records)? };
         Ok(())

@@ -4,9 +4,10 @@
 use super::connection::{Connection, MAX_REQUEST_BYTES};
 use super::error::{Error, ErrorKind};
 use super::guard::Gate;
-use super::host::{DEFAULT_FETCH_TIMEOUT_MS, Outcome, Result, voter_node};
+use super::host::{DEFAULT_FETCH_TIMEOUT_MS, Outcome, Result};
 use super::lookup::look_up;
 use super::route::{Route, routes};
+use super::storage::voter_node;
 use bytes::{Buf, Bytes, BytesMut};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::format::{Address, DynamicVoter};

@@ -1,7 +1,8 @@
 //! A [`Disk`] in a directory of a Unix file system. Its files are a promised format, which
 //! `docs/modules/kraft-formats.md` describes.
 
-use super::host::{Disk, Identity};
+use super::snapshot::SnapshotFile;
+use super::storage::{Disk, Draft, Identity};
 use bytes::Bytes;
 use kafka_coordination::kraft::log::{MetadataBatches, OffsetAndEpoch};
 use kafka_coordination::kraft::message::LogBatch;
@@ -11,31 +12,64 @@ use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 const IDENTITY: &str = "identity";
 const ELECTION: &str = "quorum-state";
 const DIVERGED: &str = "diverged";
 const SYNCED_END_OFFSET: &str = "synced-end-offset";
 const TEMPORARY: &str = "temporary";
+/// Each vote rewrites `TEMPORARY`, also during a download.
+const DOWNLOAD: &str = "quorum-snapshot-download";
 /// The next batch starts a new segment once the last one has this size.
 const SEGMENT_BYTES: u64 = 8 << 20;
 /// Only a snapshot can be larger. The rest of any other file is not read.
-const MAX_FILE_BYTES: u64 = 64 << 20;
+const MAX_FILE_BYTES: usize = 64 << 20;
+/// How long a node waits for a free file descriptor.
+const DESCRIPTOR_TIMEOUT: Duration = Duration::from_secs(10);
+/// `ENFILE` and `EMFILE`, on each Unix.
+const NO_DESCRIPTOR: [i32; 2] = [23, 24];
 
 pub(crate) struct FileDisk {
     path: PathBuf,
     /// It is locked while it is open.
     directory: File,
     /// It stays open, so that a commit needs no descriptor, of which the host may have left none.
-    synced_end_offset: Option<File>,
+    synced_end_offset: Option<Arc<File>>,
     /// By the base offset in their names.
     segments: BTreeMap<i64, Segment>,
-    snapshots: BTreeMap<OffsetAndEpoch, u64>,
+    /// The size and the file of each.
+    snapshots: BTreeMap<OffsetAndEpoch, (u64, Arc<dyn SnapshotFile>)>,
+    /// Without it, `start_flush` blocks.
+    flusher: Option<Flusher>,
+}
+
+/// The thread of the flushes. It ends once `flushes` is dropped.
+struct Flusher {
+    flushes: Sender<Flush>,
+    results: Receiver<io::Result<()>>,
+    is_running: bool,
+    thread: JoinHandle<()>,
+}
+
+struct Flush {
+    last_segment: Option<Arc<File>>,
+    synced_end_offset: Arc<File>,
+    end_offset: i64,
+}
+
+impl Flush {
+    fn run(&self) -> io::Result<()> {
+        self.last_segment.as_deref().map_or(Ok(()), File::sync_data)?;
+        store_offset(&self.synced_end_offset, self.end_offset)
+    }
 }
 
 struct Segment {
-    file: File,
+    file: Arc<File>,
     /// The last offset of each batch of the log, and the position after it.
     batches: Vec<(i64, u64)>,
 }
@@ -68,19 +102,38 @@ impl FileDisk {
             synced_end_offset: None,
             segments: BTreeMap::new(),
             snapshots: BTreeMap::new(),
+            flusher: None,
         };
         for entry in fs::read_dir(path)? {
-            let entry = entry?;
-            let name = entry.file_name().into_string().unwrap_or_default();
+            let name = entry?.file_name().into_string().unwrap_or_default();
             if let Some(base_offset) = parse_segment_name(&name) {
                 let file = disk.open_file(&name, File::options().read(true).append(true))?;
-                disk.segments.insert(base_offset, Segment { file, batches: Vec::new() });
+                disk.segments
+                    .insert(base_offset, Segment { file: file.into(), batches: Vec::new() });
             } else if let Some(id) = parse_snapshot_name(&name) {
-                disk.snapshots.insert(id, entry.metadata()?.len());
+                let file = disk.open_file(&name, File::options().read(true))?;
+                disk.snapshots.insert(id, (file.size()?, Arc::new(file)));
             }
         }
         disk.index_log()?;
         Ok(disk)
+    }
+
+    /// From now on a thread runs each flush, and then calls `finished`.
+    pub(crate) fn flush_in_background(
+        &mut self,
+        finished: impl Fn() + Send + 'static,
+    ) -> io::Result<()> {
+        let (flushes, started) = mpsc::channel::<Flush>();
+        let (report, results) = mpsc::channel();
+        let thread = thread::Builder::new().name("quorum-flush".into()).spawn(move || {
+            for flush in started {
+                let _has_stopped = report.send(flush.run());
+                finished();
+            }
+        })?;
+        self.flusher = Some(Flusher { flushes, results, is_running: false, thread });
+        Ok(())
     }
 
     /// Finds the batches up to the first torn or damaged one. Only the host can tell these apart.
@@ -107,9 +160,37 @@ impl FileDisk {
 
     fn open_file(&self, name: &str, options: &OpenOptions) -> io::Result<File> {
         let path = self.path.join(name);
-        options.open(&path).map_err(|error| {
+        let lacks_descriptor = |opened: &io::Result<File>| {
+            let code = opened.as_ref().err().and_then(io::Error::raw_os_error);
+            code.is_some_and(|code| NO_DESCRIPTOR.contains(&code))
+        };
+        let mut opened = options.open(&path);
+        // The host's clients can take all for a moment. Unlike a write, this is safe to repeat.
+        if lacks_descriptor(&opened) {
+            tracing::warn!(name, "the node waits for a free file descriptor");
+            let deadline = Instant::now() + DESCRIPTOR_TIMEOUT;
+            while lacks_descriptor(&opened) && Instant::now() < deadline {
+                thread::sleep(Duration::from_millis(10));
+                opened = options.open(&path);
+            }
+        }
+        opened.map_err(|error| {
             io::Error::new(error.kind(), format!("{} cannot be opened: {error}", path.display()))
         })
+    }
+
+    fn create_file(&self, name: &str) -> io::Result<File> {
+        self.open_file(name, File::options().read(true).write(true).create(true).truncate(true))
+    }
+
+    fn synced_end_offset_file(&mut self) -> io::Result<Arc<File>> {
+        let file = match self.synced_end_offset.take() {
+            Some(file) => file,
+            None => {
+                self.open_file(SYNCED_END_OFFSET, File::options().write(true).create(true))?.into()
+            }
+        };
+        Ok(Arc::clone(self.synced_end_offset.insert(file)))
     }
 
     fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
@@ -121,11 +202,14 @@ impl FileDisk {
 
     /// After a crash, the file has all of its old content, or all of the new one.
     fn replace_file(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let mut file =
-            self.open_file(TEMPORARY, File::options().write(true).create(true).truncate(true))?;
+        let mut file = self.create_file(TEMPORARY)?;
         file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(self.path.join(TEMPORARY), self.path.join(name))?;
+        self.sync_and_rename(&file, TEMPORARY, name)
+    }
+
+    fn sync_and_rename(&self, file: &dyn SnapshotFile, from: &str, to: &str) -> io::Result<()> {
+        file.sync()?;
+        fs::rename(self.path.join(from), self.path.join(to))?;
         self.directory.sync_all()
     }
 
@@ -137,6 +221,12 @@ impl FileDisk {
 
 impl Drop for FileDisk {
     fn drop(&mut self) {
+        // A late flush would store an old offset under the next node, whose next start would then
+        // delete acknowledged records.
+        if let Some(Flusher { flushes, thread, .. }) = self.flusher.take() {
+            drop(flushes);
+            let _has_panicked = thread.join();
+        }
         // Closing would not do while a child process that has not called `exec` yet has a copy.
         let _is_unlocked_by_closing = self.directory.unlock();
     }
@@ -176,7 +266,7 @@ impl Disk for FileDisk {
                 "the file `{DIVERGED}` cannot be stored: repair the disk, and do not restart this \
                  node, which would delete committed records"
             );
-            std::thread::sleep(Duration::from_secs(1));
+            thread::sleep(Duration::from_secs(1));
         }
     }
 
@@ -188,47 +278,77 @@ impl Disk for FileDisk {
     }
 
     fn store_synced_end_offset(&mut self, offset: i64) -> io::Result<()> {
-        let file = match self.synced_end_offset.take() {
-            Some(file) => file,
-            None => self.open_file(SYNCED_END_OFFSET, File::options().write(true).create(true))?,
-        };
-        let file = self.synced_end_offset.insert(file);
-        // A write within one sector is atomic, and takes one sync less than a rename.
-        file.rewind()?;
-        file.write_all(&with_complement(offset))?;
-        file.sync_data()
+        store_offset(&*self.synced_end_offset_file()?, offset)
     }
 
     fn read_log(&self, from: i64) -> io::Result<Bytes> {
-        for segment in self.segments.values() {
+        let first = self.segments.range(..=from).next_back().map_or(from, |(&base, _)| base);
+        for (_, segment) in self.segments.range(first..) {
             let (count, start) = segment.before(from);
             let mut lengths = segment.batches.iter().skip(count).map(|&(_, end)| end - start);
             if let Some(first) = lengths.next() {
                 let length = lengths.take_while(|&length| length <= 1 << 20).last();
-                return Ok(read(&segment.file, start, length.unwrap_or(first))?.into());
+                let mut bytes =
+                    vec![0; length.unwrap_or(first).try_into().map_err(io::Error::other)?];
+                let mut file = &*segment.file;
+                file.seek(SeekFrom::Start(start))?;
+                file.read_exact(&mut bytes)?;
+                return Ok(bytes.into());
             }
         }
         Ok(Bytes::new())
     }
 
+    fn is_segment_full(&self) -> bool {
+        self.segments.values().next_back().is_none_or(|last| last.size() >= SEGMENT_BYTES)
+    }
+
     fn append(&mut self, batch: &LogBatch, bytes: &[u8]) -> io::Result<()> {
-        if self.segments.values().next_back().is_none_or(|last| last.size() >= SEGMENT_BYTES) {
+        if self.is_segment_full() {
             // A crash must not keep a batch after a lost one.
             self.sync_log()?;
             let name = segment_name(batch.base_offset);
             let file =
                 self.open_file(&name, File::options().read(true).append(true).create_new(true))?;
             self.directory.sync_all()?;
-            self.segments.insert(batch.base_offset, Segment { file, batches: Vec::new() });
+            self.segments
+                .insert(batch.base_offset, Segment { file: file.into(), batches: Vec::new() });
         }
         let last = self.segments.values_mut().next_back().ok_or(io::ErrorKind::NotFound)?;
-        last.file.write_all(bytes)?;
+        (&*last.file).write_all(bytes)?;
         last.batches.push((batch.last_offset, last.size() + bytes.len() as u64));
         Ok(())
     }
 
     fn sync_log(&mut self) -> io::Result<()> {
         self.segments.values().next_back().map_or(Ok(()), |last| last.file.sync_data())
+    }
+
+    fn start_flush(&mut self, end_offset: i64) -> io::Result<()> {
+        let last_segment = self.segments.values().next_back().map(|last| Arc::clone(&last.file));
+        let synced_end_offset = self.synced_end_offset_file()?;
+        let flush = Flush { last_segment, synced_end_offset, end_offset };
+        let Some(flusher) = &mut self.flusher else { return flush.run() };
+        flusher.is_running = true;
+        flusher.flushes.send(flush).map_err(|_| no_flusher())
+    }
+
+    fn poll_flush(&mut self) -> io::Result<bool> {
+        let Some(flusher) = self.flusher.as_mut().filter(|it| it.is_running) else {
+            return Ok(true);
+        };
+        let result = match flusher.results.try_recv() {
+            Err(TryRecvError::Empty) => return Ok(false),
+            received => received.map_err(|_| no_flusher())?,
+        };
+        flusher.is_running = false;
+        result.map(|()| true)
+    }
+
+    fn finish_flush(&mut self) -> io::Result<()> {
+        let Some(flusher) = self.flusher.as_mut().filter(|it| it.is_running) else { return Ok(()) };
+        flusher.is_running = false;
+        flusher.results.recv().map_err(|_| no_flusher())?
     }
 
     fn truncate_log(&mut self, end_offset: i64) -> io::Result<()> {
@@ -246,29 +366,44 @@ impl Disk for FileDisk {
         Ok(())
     }
 
-    fn delete_log_before(&mut self, offset: i64) -> io::Result<()> {
-        while let Some(first) = self.segments.first_entry()
-            && first.get().batches.last().is_none_or(|&(last_offset, _)| last_offset < offset)
-        {
-            let (base_offset, _) = first.remove_entry();
-            self.delete_file(&segment_name(base_offset))?;
-        }
-        Ok(())
+    fn delete_segment_before(&mut self, offset: i64) -> io::Result<bool> {
+        let is_before = |it: &Segment| it.batches.last().is_none_or(|&(last, _)| last < offset);
+        let Some(first) = self.segments.first_entry().filter(|it| is_before(it.get())) else {
+            return Ok(false);
+        };
+        let (base_offset, _) = first.remove_entry();
+        self.delete_file(&segment_name(base_offset))?;
+        Ok(true)
     }
 
     fn snapshots(&self) -> BTreeMap<OffsetAndEpoch, u64> {
-        self.snapshots.clone()
+        self.snapshots.iter().map(|(&id, &(size, _))| (id, size)).collect()
     }
 
-    fn read_snapshot(&self, id: OffsetAndEpoch, position: u64, length: usize) -> io::Result<Bytes> {
-        let file = self.open_file(&snapshot_name(id), File::options().read(true))?;
-        Ok(read(&file, position, length as u64)?.into())
+    fn snapshot(&self, id: OffsetAndEpoch) -> io::Result<Arc<dyn SnapshotFile>> {
+        Ok(Arc::clone(&self.snapshots.get(&id).ok_or(io::ErrorKind::NotFound)?.1))
     }
 
-    fn store_snapshot(&mut self, id: OffsetAndEpoch, bytes: &[u8]) -> io::Result<()> {
-        self.replace_file(&snapshot_name(id), bytes)?;
-        self.snapshots.insert(id, bytes.len() as u64);
+    fn create_draft(&mut self, draft: Draft) -> io::Result<Arc<dyn SnapshotFile>> {
+        Ok(Arc::new(self.create_file(draft_name(draft))?))
+    }
+
+    fn store_snapshot(
+        &mut self,
+        id: OffsetAndEpoch,
+        draft: Draft,
+        file: Arc<dyn SnapshotFile>,
+    ) -> io::Result<()> {
+        self.sync_and_rename(&*file, draft_name(draft), &snapshot_name(id))?;
+        self.snapshots.insert(id, (file.size()?, file));
         Ok(())
+    }
+
+    fn delete_download(&mut self) -> io::Result<()> {
+        match fs::remove_file(self.path.join(DOWNLOAD)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        }
     }
 
     fn delete_snapshots_before(&mut self, id: OffsetAndEpoch) -> io::Result<()> {
@@ -278,11 +413,49 @@ impl Disk for FileDisk {
     }
 }
 
-fn read(mut file: &File, position: u64, max_length: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
+impl SnapshotFile for File {
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.metadata()?.len())
+    }
+
+    fn read_at(&self, position: u64, length: usize) -> io::Result<Vec<u8>> {
+        read(self, position, length)
+    }
+
+    fn append(&self, bytes: &[u8]) -> io::Result<()> {
+        let mut file = self;
+        file.seek(SeekFrom::End(0))?;
+        file.write_all(bytes)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.sync_all()
+    }
+}
+
+fn read(mut file: &File, position: u64, max_length: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(max_length.min(2 << 20));
     file.seek(SeekFrom::Start(position))?;
-    file.take(max_length).read_to_end(&mut bytes)?;
+    file.take(max_length as u64).read_to_end(&mut bytes)?;
     Ok(bytes)
+}
+
+/// A write within one sector is atomic, and takes one sync less than a rename.
+fn store_offset(mut file: &File, offset: i64) -> io::Result<()> {
+    file.rewind()?;
+    file.write_all(&with_complement(offset))?;
+    file.sync_data()
+}
+
+fn no_flusher() -> io::Error {
+    io::Error::other("the thread of the flushes has ended")
+}
+
+const fn draft_name(draft: Draft) -> &'static str {
+    match draft {
+        Draft::Own => TEMPORARY,
+        Draft::Download => DOWNLOAD,
+    }
 }
 
 fn invalid(what: &str, error: impl Display) -> io::Error {

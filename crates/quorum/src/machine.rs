@@ -1,20 +1,15 @@
-//! What a node needs of the state that it replicates, and the bytes of that state's snapshots.
+//! What a node needs of the state that it replicates, and how it calls that.
 
 use super::error::{BoxError, Error, ErrorKind};
-use bytes::Bytes;
+use super::snapshot::{MemoryFile, SnapshotFile, SnapshotReader, SnapshotWriter};
 use kafka_coordination::Timestamp;
-use kafka_coordination::kraft::log::{
-    SnapshotHeader, encode_data_batch, encode_snapshot_footer, encode_snapshot_header,
-};
+use kafka_coordination::kraft::log::SnapshotHeader;
+use kafka_coordination::kraft::voters::KRaftVersion;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::{fmt, io, vec};
-
-/// A batch of a snapshot ends at this many records, or at `BATCH_BYTES`.
-const BATCH_RECORDS: usize = 1_000;
-const BATCH_BYTES: usize = 1 << 20;
+use std::sync::Arc;
 
 /// The replicated state. The node calls it on its own thread, and does nothing else meanwhile. A
-/// call that takes two seconds can start an election.
+/// call that takes a fetch timeout, two seconds by default, can start an election.
 ///
 /// An error or a panic stops this node, which then makes no further call.
 pub trait StateMachine {
@@ -50,85 +45,6 @@ pub trait StateMachine {
     fn restore(&mut self, end_offset: i64, snapshot: &mut SnapshotReader) -> Result<(), BoxError>;
 }
 
-/// Takes the records of a snapshot.
-pub struct SnapshotWriter {
-    epoch: i32,
-    now: Timestamp,
-    bytes: Vec<u8>,
-    /// The offset of the first record of `batch`.
-    offset: i64,
-    batch: Vec<Vec<u8>>,
-    batch_bytes: usize,
-}
-
-impl SnapshotWriter {
-    /// Adds a record, which [`StateMachine::restore`] gets back unchanged and in this order.
-    ///
-    /// # Errors
-    /// If the record cannot be stored. The snapshot then fails, whatever the state machine returns.
-    pub fn write(&mut self, record: impl AsRef<[u8]>) -> io::Result<()> {
-        let record = record.as_ref();
-        self.batch.push(record.to_vec());
-        self.batch_bytes += record.len();
-        if self.batch.len() >= BATCH_RECORDS || self.batch_bytes >= BATCH_BYTES {
-            self.end_batch()?;
-        }
-        Ok(())
-    }
-
-    /// A snapshot is a header with the voters, the state as data batches, and a footer.
-    pub(crate) fn new(header: &SnapshotHeader, epoch: i32, now: Timestamp) -> io::Result<Self> {
-        let mut bytes = Vec::new();
-        let offset =
-            encode_snapshot_header(header, epoch, now, &mut bytes).map_err(io::Error::other)?;
-        Ok(Self { epoch, now, bytes, offset, batch: Vec::new(), batch_bytes: 0 })
-    }
-
-    pub(crate) fn finish(mut self) -> io::Result<Vec<u8>> {
-        self.end_batch()?;
-        encode_snapshot_footer(self.offset, self.epoch, self.now, &mut self.bytes)
-            .map_err(io::Error::other)?;
-        Ok(self.bytes)
-    }
-
-    /// A batch that fails stays, so `finish` fails too.
-    fn end_batch(&mut self) -> io::Result<()> {
-        if !self.batch.is_empty() {
-            encode_data_batch(self.offset, self.epoch, self.now, &self.batch, &mut self.bytes)
-                .map_err(io::Error::other)?;
-            self.offset += i64::try_from(self.batch.len()).map_err(io::Error::other)?;
-            self.batch.clear();
-            self.batch_bytes = 0;
-        }
-        Ok(())
-    }
-}
-
-impl fmt::Debug for SnapshotWriter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SnapshotWriter").finish_non_exhaustive()
-    }
-}
-
-/// The records of a snapshot, in the order in which they were written.
-pub struct SnapshotReader {
-    pub(crate) records: vec::IntoIter<Bytes>,
-}
-
-impl Iterator for SnapshotReader {
-    type Item = io::Result<Vec<u8>>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.records.next().map(|record| Ok(record.to_vec()))
-    }
-}
-
-impl fmt::Debug for SnapshotReader {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SnapshotReader").finish_non_exhaustive()
-    }
-}
-
 /// Has `target` restore a snapshot of `source`, as a node does. It is for the tests of your state machine:
 /// `target` must then equal `source`, whatever it had before. Both calls get `end_offset`.
 ///
@@ -141,30 +57,52 @@ pub fn copy_state(
 ) -> Result<(), Error> {
     let mut copy = || -> Result<(), BoxError> {
         let now = Timestamp::from_millis(0);
-        let kraft_version = kafka_coordination::kraft::voters::KRaftVersion::V0;
+        let kraft_version = KRaftVersion::V0;
         let header =
             SnapshotHeader { last_contained_log_timestamp: now, kraft_version, voters: None };
-        let mut snapshot = SnapshotWriter::new(&header, 0, now)?;
-        call("snapshot", end_offset, || source.snapshot(end_offset, &mut snapshot))?;
-        Ok(restore(target, end_offset, super::host::data_records(&snapshot.finish()?.into())?)?)
+        let writer = SnapshotWriter::new(Arc::new(MemoryFile::default()), &header, 0, now)?;
+        restore(target, end_offset, Some(snapshot(source, end_offset, writer)?))
     };
     copy().map_err(Error::from_boxed)
 }
 
+/// Returns the whole file, which is not synced yet.
+pub(crate) fn snapshot(
+    state: &mut impl StateMachine,
+    end_offset: i64,
+    mut writer: SnapshotWriter,
+) -> Result<Arc<dyn SnapshotFile>, BoxError> {
+    let result = call("snapshot", end_offset, || state.snapshot(end_offset, &mut writer));
+    // The state machine may have ignored this error, and is not its cause.
+    if let Some(failure) = writer.failure {
+        return Err(
+            format!("the snapshot at offset {end_offset} cannot be written: {failure}").into()
+        );
+    }
+    result?;
+    Ok(writer.finish()?)
+}
+
+/// `file` must have been checked. Without one, the state becomes empty.
 pub(crate) fn restore(
     state: &mut impl StateMachine,
     end_offset: i64,
-    records: Vec<Bytes>,
-) -> Result<(), Error> {
-    let mut snapshot = SnapshotReader { records: records.into_iter() };
-    call("restore", end_offset, || {
-        state.restore(end_offset, &mut snapshot)?;
+    file: Option<Arc<dyn SnapshotFile>>,
+) -> Result<(), BoxError> {
+    let mut reader = SnapshotReader::new(file)?;
+    let result = call("restore", end_offset, || {
+        state.restore(end_offset, &mut reader)?;
         // A store that has kept its own state would apply commands twice, or lack some.
-        match snapshot.records.len() {
+        match reader.by_ref().count() {
             0 => Ok(()),
             count => Err(format!("it has left {count} records unread").into()),
         }
-    })
+    });
+    // A state machine that has skipped this error, as by `flatten`, has only a part of the state.
+    if let Some(failure) = reader.failure {
+        return Err(format!("the snapshot at offset {end_offset} cannot be read: {failure}").into());
+    }
+    Ok(result?)
 }
 
 /// Runs the method of the state machine that has this name.

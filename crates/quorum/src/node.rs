@@ -5,7 +5,7 @@ use super::client::{Change, Client};
 use super::error::{Error, ErrorKind, ProposeError};
 use super::files::FileDisk;
 use super::guard::Gate;
-use super::host::{Host, Identity, Result, check_not_diverged, dynamic_voter, identity};
+use super::host::{Host, Result};
 use super::listen::{Listeners, accept};
 use super::lookup::{Resolver, look_up};
 use super::machine::{StateMachine, catch_panic};
@@ -14,6 +14,7 @@ use super::prepare::awaits_bootstrap;
 use super::proposals::MAX_COMMAND_BYTES;
 use super::server::{Event, MAX_EVENTS, NO_LEADER, Server};
 use super::setup::{Config, new_random, open};
+use super::storage::{Identity, check_not_diverged, dynamic_voter, identity};
 use kafka_coordination::SystemClock;
 use kafka_coordination::kraft::format::{Address, DynamicVoter};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -84,17 +85,7 @@ impl Node {
     /// If the config is invalid, the directory is not formatted, damaged or in use, the port is in
     /// use, or the state machine fails. `state` is dropped then.
     pub fn start(config: Config, state: impl StateMachine + Send + 'static) -> Result<Self, Error> {
-        let node = Self::start_with(config, || state)?;
-        let Status { local, voters, .. } = node.status();
-        // An only voter asks no other node, so it would never learn of a second quorum.
-        if node.0.nodes.len() > 1 && matches!(&voters[..], [it] if it.node_id() == local.node_id())
-        {
-            tracing::warn!(
-                "this node is the only voter, but `nodes` lists several. Add the others as voters. \
-                 If they had a `bootstrap` of their own, each is a quorum with a log of its own"
-            );
-        }
-        Ok(node)
+        Self::start_with(config, || state)
     }
 
     /// The node's thread makes the state, which therefore need not be `Send`.
@@ -109,10 +100,22 @@ impl Node {
             .map_err(|error| Error::from_boxed(error.into()))?;
         loop {
             match started.recv_timeout(WARNING_INTERVAL) {
-                Ok(result) => return result,
+                Ok(result) => return result.inspect(Self::warn_of_lone_voter),
                 Err(RecvTimeoutError::Timeout) => warn_of_stuck_node(),
                 Err(error) => return Err(Error::from_boxed(error.into())),
             }
+        }
+    }
+
+    /// An only voter asks no other node, so it would never learn of a second quorum.
+    fn warn_of_lone_voter(&self) {
+        let Status { local, voters, .. } = self.status();
+        if self.0.nodes.len() > 1 && matches!(&voters[..], [it] if it.node_id() == local.node_id())
+        {
+            tracing::warn!(
+                "this node is the only voter, but `nodes` lists several. Add the others as voters. \
+                 If they had a `bootstrap` of their own, each is a quorum with a log of its own"
+            );
         }
     }
 
@@ -375,9 +378,12 @@ fn start<S: StateMachine>(config: &Config, state: S) -> Result<(Running<S>, Hand
     }
     // This comes first, since the start of the host takes a persistent store back to its snapshot.
     let listeners = config.bind(&identity.node)?;
-    let host = Host::start(settings, &nodes, state, disk, new_random(), &clock)?;
+    let mut host = Host::start(settings, &nodes, state, disk, new_random(), &clock)?;
 
     let (events, inbox) = mpsc::sync_channel(MAX_EVENTS);
+    let wake = events.clone();
+    // A node whose inbox is full takes another turn anyway.
+    host.disk.flush_in_background(move || drop(wake.try_send(Event::Wake)))?;
     let gate = config.gate.clone();
     let resolver = Resolver::new(Box::new(look_up));
     let server = Server::new(host, clock, events.clone(), resolver, gate.clone());

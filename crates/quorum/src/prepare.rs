@@ -8,13 +8,14 @@ use super::calls::WARNING_INTERVAL;
 use super::connection::Connection;
 use super::error::{Error, ErrorKind};
 use super::files::FileDisk;
-use super::host::{self, Disk, Identity, Result};
+use super::host::Result;
 use super::listen::{Listeners, accept};
 use super::lookup::look_up;
 use super::pending::lock;
 use super::route::routes;
 use super::server::{Event, IDENTIFY, MAX_EVENTS};
 use super::setup::{Config, bootstrap_disk, invalid, new_random, open, parse_address};
+use super::storage::{self, Disk, Identity};
 use bytes::Bytes;
 use kafka_coordination::kraft::format::{Address, DynamicVoter};
 use kafka_coordination::kraft::voters::DirectoryId;
@@ -89,7 +90,7 @@ impl Preparation<'_> {
     fn run(&self, timeout: Duration) -> Result<String> {
         fs::create_dir_all(&self.config.directory)?;
         let mut disk = open(&self.config.directory)?;
-        host::check_not_diverged(&disk)?;
+        storage::check_not_diverged(&disk)?;
         let started_at = Instant::now();
         let mut warned_at = started_at;
         let response = Arc::new(Mutex::new(Bytes::new()));
@@ -116,7 +117,7 @@ impl Preparation<'_> {
                 Step::Format { cluster_id } => {
                     tracing::info!(cluster_id, "the empty directory is formatted");
                     let node = self.node.clone();
-                    host::store_new_identity(&mut disk, &Identity { cluster_id, node })?;
+                    storage::store_new_identity(&mut disk, &Identity { cluster_id, node })?;
                 }
                 Step::Bootstrap(voters) => bootstrap_disk(&mut disk, &voters)?,
                 Step::Wait(obstacle) => {

@@ -7,12 +7,13 @@ use super::describe;
 use super::error::BoxError;
 use super::forward::{self, FORWARD_PREFIX, Leader, Link, RETRY_PAUSE};
 use super::guard::Gate;
-use super::host::{Disk, Host, LISTENER, Outcome, Output, Result};
+use super::host::{Host, LISTENER, Outcome, Output, Result};
 use super::lookup::Resolver;
 use super::machine::StateMachine;
 use super::outbound::{Called, Peers, Workers};
 use super::proposals::Key;
 use super::route::is_rejection;
+use super::storage::Disk;
 use bytes::Bytes;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::message::{Node, Request, Response};
@@ -32,6 +33,8 @@ pub(crate) const IDENTIFY: &[u8] = &[0xff, 0xfc];
 
 /// The most events of one turn.
 pub(crate) const MAX_EVENTS: usize = 500;
+/// A turn begins no further step of the host after this time, so that a backlog starts no election.
+const SLICE: Duration = Duration::from_millis(10);
 /// The longest time between two turns of a node that shuts down.
 const SHUTDOWN_TURN: Duration = Duration::from_millis(10);
 
@@ -51,7 +54,7 @@ pub(crate) enum Event {
     Response(Correlation, Address, Result<Called>),
     /// What [`forward::forward`] has returned for the [`Following`] with this token.
     Forwarded(Weak<()>, Result<Box<Link>, Duration>),
-    /// There is a proposal, or a shutdown has begun.
+    /// There is a proposal, a flush has finished, or a shutdown has begun.
     Wake,
 }
 
@@ -163,7 +166,8 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         }
         self.send_outputs()?;
         self.report();
-        Ok(())
+        // Dropping the disk would wait for a flush too, but would not report its error.
+        Ok(self.host.finish_flushes(&self.clock)?)
     }
 
     fn time_to_stop(&self) -> Option<Duration> {
@@ -174,7 +178,8 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         !self.commands.is_empty() || self.shared.with(|calls| calls.proposals.open_count() > 0)
     }
 
-    /// Sends the outputs of the last turn, and then handles the events that wait, and the timer.
+    /// Sends the outputs of the last turn, and then handles the events that wait, the timer, and
+    /// a slice of the host's steps.
     pub(crate) fn turn(&mut self, inbox: &Receiver<Event>) -> Result<()> {
         self.send_outputs()?;
         self.report();
@@ -190,13 +195,22 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         // Only this call writes commands, so those above share a batch and a flush.
         if self.time_to_deadline().is_zero() {
             self.host.replica.handle_timeout(&mut self.host.random, self.clock.monotonic());
-            self.host.execute_effects(&self.clock)?;
+        }
+        // A flush may have finished while the inbox was full.
+        self.host.execute_effects(&self.clock)?;
+        self.send_outputs()?;
+        let end = Instant::now() + SLICE;
+        while self.host.has_steps() {
+            self.host.step(&self.clock)?;
+            if Instant::now() >= end {
+                break;
+            }
         }
         Ok(())
     }
 
     fn time_to_next_turn(&self) -> Duration {
-        if !self.host.outputs.is_empty() {
+        if !self.host.outputs.is_empty() || self.host.has_steps() {
             return Duration::ZERO;
         }
         let longest = if self.is_shutting_down { SHUTDOWN_TURN } else { WARNING_INTERVAL / 2 };
@@ -205,7 +219,7 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
     }
 
     fn time_to_deadline(&self) -> Duration {
-        let Some(deadline) = self.host.replica.next_deadline() else { return Duration::MAX };
+        let Some(deadline) = self.host.next_deadline() else { return Duration::MAX };
         Duration::from_millis(deadline.millis_since(self.clock.monotonic()).max(0).unsigned_abs())
     }
 
@@ -373,7 +387,10 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
                     self.log_failure(&from, &error);
                     Response::Failed(ErrorCode::BrokerNotAvailable)
                 });
-                self.host.handle_response(correlation, response, self.clock.monotonic());
+                let now = self.clock.monotonic();
+                if let Some(damage) = self.host.handle_response(correlation, response, now) {
+                    self.log_failure(&from, &damage);
+                }
             }
             Event::Forwarded(token, result) => {
                 // Only the current one lives.
@@ -463,9 +480,13 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
                 Output::Send(correlation, to, request) => self.send(correlation, to, request)?,
                 Output::Reply(id, reply, bytes) => {
                     let (reply_to, respond) = self.requests.remove(&id).ok_or("a second reply")?;
-                    match reply_to.encode_reply(&reply, bytes) {
+                    let bytes =
+                        bytes.map_err(|error| format!("the disk cannot be read: {error}").into());
+                    let response: Result<Bytes> =
+                        bytes.and_then(|it| Ok(reply_to.encode_reply(&reply, it)?));
+                    match response {
                         Ok(response) => drop(respond.send(response)),
-                        Err(error) => self.warn_of_no_response(&error),
+                        Err(error) => self.warn_of_no_response(&*error),
                     }
                 }
                 Output::Outcome(id, outcome) => self.record_outcome(id, outcome)?,

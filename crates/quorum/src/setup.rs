@@ -4,8 +4,9 @@ use super::bind::bind_each;
 use super::error::{Error, ErrorKind};
 use super::files::FileDisk;
 use super::guard::{Gate, Guard};
-use super::host::{self, DEFAULT_FETCH_TIMEOUT_MS, LISTENER, MAX_FETCH_WAIT_MS, Result, Settings};
+use super::host::{DEFAULT_FETCH_TIMEOUT_MS, LISTENER, MAX_FETCH_WAIT_MS, Result, Settings};
 use super::listen::IDLE_TIMEOUT;
+use super::storage;
 use kafka_coordination::kraft::format::{Address, DynamicVoter, DynamicVoters};
 use kafka_coordination::kraft::voters::ListenerName;
 use kafka_coordination::{Clock, SeededRandom, SystemClock};
@@ -25,7 +26,8 @@ pub struct Config {
     /// The `HOST:PORT` of each voter, at which this node asks for the leader. After the first start,
     /// the list does not decide who votes. A formatted node needs only one voter among these nodes.
     pub nodes: Vec<String>,
-    /// The least number of records between two snapshots. The default is 10,000.
+    /// The least number of records between two snapshots. A command counts as one record for each
+    /// 2 KiB. The default is 10,000, and with `u32::MAX` the node makes no snapshots.
     pub records_per_snapshot: u32,
     /// How long a snapshot and the log after it stay once there is a newer one. The node makes no
     /// further snapshot meanwhile. A download that takes longer can start again for ever. The
@@ -154,7 +156,7 @@ pub fn format(
     let (directory, address) = (directory.as_ref(), parse_address(address)?);
     let format = || {
         fs::create_dir_all(directory)?;
-        host::format(&mut open(directory)?, (cluster_id, node_id), address, &mut new_random())
+        storage::format(&mut open(directory)?, (cluster_id, node_id), address, &mut new_random())
     };
     format().map_err(Error::from_boxed)
 }
@@ -178,7 +180,7 @@ pub fn bootstrap(directory: impl AsRef<Path>, voters: &[DynamicVoter]) -> Result
 pub(crate) fn bootstrap_disk(disk: &mut FileDisk, voters: &[DynamicVoter]) -> Result<()> {
     let voters = DynamicVoters::new(voters.iter().cloned()).map_err(invalid)?;
     let voters = voters.to_voter_set(&ListenerName::new(LISTENER));
-    host::bootstrap(disk, voters, SystemClock::new().timestamp())
+    storage::bootstrap(disk, voters, SystemClock::new().timestamp())
 }
 
 pub(crate) fn open(directory: &Path) -> Result<FileDisk, Error> {

@@ -34,10 +34,9 @@ impl StateMachine {
 
     /// The whole state, as any number of records.
     ///
-    /// **Keep the state small.** A snapshot takes twice its memory, and the node does nothing else
-    /// meanwhile. All nodes make one at about the same time, and a pause of a fetch timeout, two
-    /// seconds, starts an election. Above `MAX_DOWNLOAD_BYTES`, which is 1 GiB, a node still makes
-    /// the snapshot and warns, but each node that has to download it stops.
+    /// **Keep the state small.** These records, and those of `restore`, are in memory all at once,
+    /// unlike those of the package's trait. The node does nothing else meanwhile. All nodes make a
+    /// snapshot at about the same time, and a pause of a fetch timeout, two seconds, starts an election.
     pub(crate) fn snapshot(&self) -> Vec<Bytes> {
         self.topics.iter().cloned().collect()
     }

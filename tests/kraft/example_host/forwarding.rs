@@ -8,11 +8,12 @@ use super::example::simulation::disk::MemoryDisk;
 use super::example::state_machine::StateMachine;
 use super::forward::{FORWARD_PREFIX, decode_request};
 use super::guard::Gate;
-use super::host::{Host, Result, bootstrap, format, voter_node};
+use super::host::{Host, Result};
 use super::listen::accept;
 use super::lookup::{Resolver, look_up};
 use super::pending::Pending;
 use super::server::{Event, Server};
+use super::storage::{bootstrap, format, voter_node};
 use bytes::Bytes;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::voters::VoterSet;
@@ -202,6 +203,16 @@ fn a_command_without_a_valid_response_is_unknown_and_is_never_sent_again() -> Re
     }
     assert_eq!(follower.propose("list", WAIT)?, b"a");
     assert_eq!(sent.load(Ordering::SeqCst), responses.len() + 1);
+    Ok(())
+}
+
+#[test]
+fn a_response_may_take_over_ten_seconds_if_its_caller_waits() -> Result<()> {
+    let (_leader, follower) = start(|frame, count, relay| {
+        thread::sleep(Duration::from_secs(if count > 0 { 11 } else { 0 }));
+        Some(relay(frame))
+    })?;
+    assert_eq!(follower.propose("create a", Duration::MAX)?, b"created");
     Ok(())
 }
 

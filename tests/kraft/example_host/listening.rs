@@ -3,9 +3,9 @@
 use super::bind::bind_each;
 use super::example::simulation::disk::MemoryDisk;
 use super::guard::Gate;
-use super::host::format;
 use super::listen::accept;
 use super::server::Event;
+use super::storage::format;
 use crate::events::warnings;
 use kafka_coordination::SeededRandom;
 use std::cell::Cell;

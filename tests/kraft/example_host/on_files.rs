@@ -4,7 +4,8 @@ use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
 use super::example::state_machine::StateMachine;
 use super::files::FileDisk;
-use super::host::{Disk, Host, Result, Settings, bootstrap, format, voter_node};
+use super::host::{Host, Result, Settings};
+use super::storage::{Disk, bootstrap, format, voter_node};
 use crate::choices::Choices;
 use crate::seed::seed;
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use kafka_coordination::kraft::voters::VoterSet;
 use kafka_coordination::{Clock, ManualClock, RequestId, SeededRandom, Timestamp};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
 use std::time::Duration;
 use std::{fs, thread};
 
@@ -55,6 +57,9 @@ impl Directory {
             clock.advance(100);
             host.replica.handle_timeout(&mut host.random, clock.monotonic());
             host.execute_effects(&clock)?;
+            while host.has_steps() {
+                host.step(&clock)?;
+            }
         }
         Ok(host.state.topics.len())
     }
@@ -116,8 +121,8 @@ fn the_log_on_files_is_that_in_memory() -> Result<()> {
                 offsets.truncate(index + 1);
             }
             1 => {
-                files.delete_log_before(offsets[index])?;
-                memory.delete_log_before(offsets[index])?;
+                while files.delete_segment_before(offsets[index])? {}
+                while memory.delete_segment_before(offsets[index])? {}
                 offsets.drain(..index);
             }
             _ => {
@@ -130,7 +135,7 @@ fn the_log_on_files_is_that_in_memory() -> Result<()> {
         let read = files.read_log(from)?;
         assert!(read.len() <= 1 << 20 || decode_log_batches(&read).count() == 1);
     }
-    files.delete_log_before(i64::MAX)?;
+    while files.delete_segment_before(i64::MAX)? {}
     assert_eq!(directory.files().len(), 0);
     Ok(())
 }
@@ -238,5 +243,32 @@ fn a_node_waits_until_it_can_store_its_marker() -> Result<()> {
     fs::remove_dir(obstacle)?;
     marking.join().unwrap();
     assert!(FileDisk::open(&directory.0)?.is_diverged()?);
+    Ok(())
+}
+
+#[test]
+fn a_directory_stays_locked_until_the_thread_of_its_flush_has_ended() -> Result<()> {
+    let directory = Directory::with_topics("flushing")?;
+    let mut disk = FileDisk::open(&directory.0)?;
+    let (release, released) = mpsc::channel();
+    disk.flush_in_background(move || released.recv().unwrap())?;
+    disk.start_flush(1)?;
+    let dropping = thread::spawn(move || drop(disk));
+    thread::sleep(Duration::from_millis(200));
+    assert!(FileDisk::open(&directory.0).is_err());
+    release.send(())?;
+    dropping.join().unwrap();
+    assert_eq!(FileDisk::open(&directory.0)?.synced_end_offset()?, 1);
+    Ok(())
+}
+
+#[test]
+fn a_start_deletes_an_unfinished_download_and_no_file_of_the_host() -> Result<()> {
+    let directory = Directory::with_topics("download")?;
+    let paths =
+        ["quorum-snapshot-download", "store.part", "download"].map(|it| directory.0.join(it));
+    paths.iter().try_for_each(|path| fs::write(path, "bytes"))?;
+    assert_eq!(directory.run([])?, TOPIC_COUNT);
+    assert_eq!(paths.map(|path| path.exists()), [false, true, true]);
     Ok(())
 }

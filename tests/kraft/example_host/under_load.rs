@@ -6,10 +6,11 @@ use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
 use super::example::state_machine::StateMachine;
 use super::guard::Gate;
-use super::host::{Disk, Host, Outcome, Result, Settings, bootstrap, format, voter_node};
+use super::host::{Host, Outcome, Result, Settings};
 use super::listen::accept;
 use super::lookup::{Resolver, look_up};
 use super::server::{Event, Server};
+use super::storage::{Disk, bootstrap, format, voter_node};
 use crate::events::without_host_mistakes;
 use bytes::Bytes;
 use kafka_coordination::kraft::log::{decode_log_batches, encode_data_batch};
@@ -138,4 +139,31 @@ fn a_log_with_a_batch_of_8_mib_replicates() -> Result<()> {
         leader.turn(&inbox)?;
     }
     follower.join().unwrap()
+}
+
+/// The test runs itself in a process that has no room for the stack of a thread.
+// Other systems may not refuse such a stack, or not in a way that the test harness survives.
+#[cfg(all(target_os = "linux", target_pointer_width = "64"))]
+#[test]
+fn a_node_that_cannot_start_a_thread_warns_rarely_and_goes_on() -> Result<()> {
+    let too_large = (1_u64 << 60).to_string();
+    if std::env::var("RUST_MIN_STACK").as_ref() != Ok(&too_large) {
+        let output = std::process::Command::new(std::env::current_exe()?)
+            .args(["a_node_that_cannot_start_a_thread", "--test-threads=1"])
+            .env("RUST_MIN_STACK", too_large)
+            .output()?;
+        assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+        return Ok(());
+    }
+    let mut disk = MemoryDisk::new(0);
+    format(&mut disk, ("c", 2), "b:1".parse()?, &mut SeededRandom::new(1))?;
+    let (events, inbox) = mpsc::sync_channel(1);
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let mut observer = start(&disk, &listener.local_addr()?.to_string(), events)?;
+    let began_at = Instant::now();
+    let (result, warnings) =
+        crate::events::warnings(|| (0..20).try_for_each(|_| observer.turn(&inbox)));
+    let count = warnings.iter().filter(|it| it.contains("cannot start a thread")).count();
+    assert!((1..=1 + began_at.elapsed().as_secs() / 10).contains(&(count as u64)), "{warnings:?}");
+    result
 }

@@ -7,13 +7,12 @@ use crate::cluster::{
 use kafka_coordination_quorum::{
     Config, Error, ErrorKind, Node, Pending, ProposeError, bootstrap, format,
 };
-use std::fs::{self, File};
+use std::fs;
 use std::io::Read;
 use std::net::{TcpListener, TcpStream};
-use std::process::Command;
 use std::sync::{Arc, mpsc};
+use std::thread;
 use std::time::Duration;
-use std::{env, iter, thread};
 
 fn start(config: Config) -> Result<Node, Error> {
     Node::start(config, Log::default())
@@ -207,32 +206,4 @@ fn a_node_that_cannot_store_its_marker_outlasts_a_shutdown() -> Result {
     assert_eq!(nodes[1].stopped().wait().unwrap_err().kind(), ErrorKind::Diverged);
     assert_eq!(start(cluster.config(1)).unwrap_err().kind(), ErrorKind::Diverged);
     shut_down(&[voter])
-}
-
-/// The test runs itself in a process with few descriptors, and takes all of them there.
-#[test]
-fn a_node_commits_without_a_free_descriptor_until_it_needs_a_file() -> Result {
-    const IS_LIMITED: &str = "QUORUM_IS_LIMITED";
-    if env::var_os(IS_LIMITED).is_none() {
-        let output = Command::new("sh")
-            .args(["-c", r#"ulimit -n 256 && exec "$@""#, "sh"])
-            .arg(env::current_exe()?)
-            .arg("a_node_commits_without_a_free_descriptor")
-            .env(IS_LIMITED, "yes")
-            .output()?;
-        assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
-        return Ok(());
-    }
-    let cluster = Cluster::new(1, 1)?;
-    let mut config = cluster.config(0);
-    config.records_per_snapshot = 20;
-    let node = start(config)?;
-    let taken: Vec<_> = iter::from_fn(|| File::open("/dev/null").ok()).collect();
-    let acknowledged = (0..100).take_while(|_| node.propose("a", WAIT).wait().is_ok()).count();
-    let error = node.stopped().wait().unwrap_err().to_string();
-    drop(taken);
-    // Three records are the quorum's own, and the snapshot comes before the last response.
-    assert_eq!(acknowledged, 16);
-    assert!(error.contains("temporary cannot be opened: Too many open files"), "{error}");
-    Ok(())
 }

@@ -13,12 +13,14 @@
 
 mod cluster;
 mod config;
+mod damage;
 mod faults;
 mod first_start;
 mod formats;
 mod guard;
 mod guide;
 mod lifecycle;
+mod load;
 mod logs;
 mod mutual_tls;
 mod peers;
