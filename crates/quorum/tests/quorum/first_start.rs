@@ -447,20 +447,24 @@ fn a_removed_node_adds_itself_again() -> Result {
 }
 
 #[test]
-fn a_node_is_no_voter_before_its_state_has_caught_up() -> Result {
-    let cluster = Cluster::new(2, 1)?;
-    let (leader, _) = cluster.start(0)?;
-    let response = commit(&leader, "a")?;
-    let (release, state) = hanging_from(0);
-    let log = state.0.clone();
-    let node = Node::start(cluster.config(1), state)?;
-    let error = node.become_voter(Duration::from_secs(2)).wait().unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::TimedOut);
-    assert_eq!(leader.status().voters, cluster.nodes[..1]);
-    drop(release);
-    node.become_voter(WAIT).wait()?;
-    assert_eq!(log.command_of(&response).unwrap(), "a");
-    let nodes = [leader, node];
-    await_voters(&nodes);
-    shut_down(&nodes)
+fn become_voter_waits_until_the_state_has_caught_up() -> Result {
+    // Node 2 is an observer, or a voter already.
+    let wait = |voter_count| {
+        let cluster = Cluster::new(3, voter_count)?;
+        let mut nodes = vec![cluster.start(0)?.0, cluster.start(1)?.0];
+        let response = commit(&nodes[0], "a")?;
+        let (release, state) = hanging_from(0);
+        let log = state.0.clone();
+        nodes.push(Node::start(cluster.config(2), state)?);
+        // This outlasts a request to the node itself, after which the call would ask the leader.
+        let error = nodes[2].become_voter(Duration::from_secs(5)).wait().unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::TimedOut);
+        assert_eq!(nodes[0].status().voters, cluster.nodes[..voter_count]);
+        drop(release);
+        nodes[2].become_voter(WAIT).wait()?;
+        assert_eq!(log.command_of(&response).unwrap(), "a");
+        await_voters(&nodes);
+        shut_down(&nodes)
+    };
+    in_parallel([2, 3], wait).map(drop)
 }
