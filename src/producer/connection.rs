@@ -254,9 +254,9 @@ impl RefusedTurns {
         }
     }
 
-    /// The producer's last batch on the connection of `turn`, if that was refused.
-    pub(super) fn previous(&self, turn: &Turn, producer_id: i64) -> Option<BatchSequence> {
-        self.turns.get(&(turn.address()?, producer_id)).map(|(_, it)| it.batch)
+    /// The refusal of the producer's last batch on the connection of `turn`, if that was refused.
+    pub(super) fn previous(&self, turn: &Turn, producer_id: i64) -> Option<Refusal> {
+        self.turns.get(&(turn.address()?, producer_id)).map(|&(_, refusal)| refusal)
     }
 
     /// Forgets a producer's refusal once a further batch on that connection is in order. The refusal

@@ -306,13 +306,16 @@ impl PartitionProducers {
     /// host report it before the sync. It then loses acknowledged records unless it keeps all these rules:
     ///
     /// 1. It holds all responses and reads until the sync, also the response to a
-    ///    [`Duplicate`](BatchDecision::Duplicate).
+    ///    [`Duplicate`](BatchDecision::Duplicate). A follower's next fetch acknowledges its writes, so
+    ///    that fetch waits for the follower's sync.
     /// 2. After a failed sync it cuts the log back to the last successful one, makes that cut durable,
     ///    closes the connections whose responses it holds, and loads the partition again.
     /// 3. It serves no later request of those connections, not even one that it has already read. The
     ///    load may forget the producer, whose next batch would then overtake the one that was cut.
     /// 4. A start syncs the log before it loads. If the process may have ended between a failed sync
     ///    and its cut, a further sync does not suffice: see [`begin_load`](Self::begin_load).
+    /// 5. A power failure can tear any batch that was not synced, also before an intact one. So a start
+    ///    cuts the log at the first of these batches that is torn.
     ///
     /// # Errors
     /// Unless the write is stored, the batch is [refused](Self::refuse). After `Unknown` it gets
@@ -541,10 +544,15 @@ impl PartitionProducers {
         let entry = || self.states.table.get(batch.producer_id);
         match self.refused_turns.previous(turn, batch.producer_id) {
             // Clients retry from their oldest batch.
-            Some(previous) if !sequence.follows(previous) => false,
+            Some(previous) if !sequence.follows(previous.batch) => false,
             // For a known producer's gap, `OUT_OF_ORDER_SEQUENCE_NUMBER` would start a new epoch, which
             // repeats the batches that may be stored.
             _ if turn.may_follow_missed(sequence) => {
+                entry().is_none_or(|it| leaves_gap(Some(it), batch))
+            }
+            // The producer state takes a late copy from another connection for the client's retry, and
+            // forgets the batches that it has held back. This batch would then get that error too.
+            Some(previous) if previous.is_retried() && !previous.batch.is_settled_in(entry()) => {
                 entry().is_none_or(|it| leaves_gap(Some(it), batch))
             }
             // An unknown producer may begin at any sequence. Its client may split the refused batch, or

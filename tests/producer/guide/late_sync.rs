@@ -1,14 +1,16 @@
 //! A host that reports `Stored` before its sync, under the rules in the docs of `finish_write`. Its
 //! clients pipeline their requests, and meet failed syncs, kills and power failures. They also leave
-//! sockets behind, whose requests the host still serves.
+//! sockets behind, whose requests the host still serves. A follower copies the log, and syncs later too.
 
 use super::clients::{ALL_LIBRARIES, Clients, Request, Response};
-use super::{Disk, Log as _, encode, load, produce};
+use super::{Disk, Log as _, encode, load, produce, replicate};
 use crate::events::without_host_mistakes;
 use crate::host::TODAY;
-use crate::idempotent_producer::Violation;
+use crate::idempotent_producer::{Attempt, Violation};
 use crate::seed::{exact_seeds, seeds};
-use kafka_coordination::producer::{BatchRejection, PartitionProducers, ProducerConnection};
+use kafka_coordination::producer::{
+    BatchRejection, PartitionProducers, ProducerConnection, RecordBatch,
+};
 use kafka_coordination::{ErrorCode, SeededRandom, WriteOutcome};
 use rand::RngExt;
 use std::collections::VecDeque;
@@ -22,6 +24,42 @@ enum Mistake {
     RespondsAfterFailedSync,
     ServesRequestsThatItHasRead,
     LoadsWithoutSync,
+    CutsOnlyTornTail,
+    FollowerFetchesEarly,
+}
+
+fn is_intact(batch: &[u8]) -> bool {
+    RecordBatch::read(batch).unwrap().check_checksum().is_ok()
+}
+
+/// Leaves what a start keeps after a power failure, which can lose or tear any batch after the first
+/// `durable` ones.
+fn cut_after_power_failure(
+    batches: &mut Vec<Vec<u8>>,
+    durable: usize,
+    mistake: Option<Mistake>,
+    random: &mut SeededRandom,
+) {
+    batches.truncate(random.random_range(durable..=batches.len()));
+    for batch in &mut batches[durable..] {
+        if random.random_ratio(1, 4) {
+            *batch.last_mut().unwrap() ^= 1;
+        }
+    }
+    let kept = if mistake == Some(Mistake::CutsOnlyTornTail) {
+        batches.iter().rposition(|it| is_intact(it)).map_or(0, |last| last + 1)
+    } else {
+        batches.iter().take_while(|it| is_intact(it)).count()
+    };
+    batches.truncate(kept);
+}
+
+struct Follower {
+    /// Its `flushed` batches are durable.
+    disk: Disk,
+    producers: PartitionProducers,
+    /// The highest offset of its fetches. The leader takes all records below it for replicated.
+    acknowledged: i64,
 }
 
 #[derive(Default)]
@@ -42,6 +80,7 @@ struct World {
     /// Whether the page cache has a batch that no sync will write, since one has failed.
     has_clean_pages: bool,
     producers: PartitionProducers,
+    follower: Follower,
     clients: Clients,
     /// The clients use the first one, and have abandoned the others.
     sockets: Vec<Socket>,
@@ -127,28 +166,57 @@ impl World {
         load(&mut self.disk, &mut self.producers, TODAY).unwrap();
     }
 
-    /// The log has its first `kept` batches at the next start.
-    fn restart(&mut self, kept: usize) {
+    fn restart(&mut self) {
         self.reconnect();
         self.sockets.truncate(1);
-        self.disk.batches.truncate(kept);
         self.producers = PartitionProducers::new(1);
         if self.mistake == Some(Mistake::LoadsWithoutSync) {
-            self.disk.flushed = kept;
+            self.disk.flushed = self.disk.batches.len();
         } else {
             self.sync();
         }
     }
 
-    fn fail_power(&mut self, kept: usize) {
-        self.durable = kept;
+    fn fail_power(&mut self, random: &mut SeededRandom) {
+        cut_after_power_failure(&mut self.disk.batches, self.durable, self.mistake, random);
+        self.durable = self.disk.batches.len();
         self.has_clean_pages = false;
-        self.restart(kept);
+        self.restart();
+    }
+
+    fn step_follower(&mut self, random: &mut SeededRandom) {
+        let Follower { disk, producers, acknowledged } = &mut self.follower;
+        let may_fetch = disk.flushed == disk.batches.len()
+            || self.mistake == Some(Mistake::FollowerFetchesEarly);
+        match random.random_range(0..10) {
+            0..6 if may_fetch => {
+                *acknowledged = disk.offsets().end.max(*acknowledged);
+                let durable = &self.disk.batches[..self.durable];
+                if let Some(batch) = durable.get(disk.batches.len()).filter(|it| is_intact(it)) {
+                    replicate(disk, producers, batch.clone(), TODAY).unwrap();
+                }
+            }
+            0..6 => {}
+            6..9 => disk.flushed = disk.batches.len(),
+            _ => {
+                cut_after_power_failure(&mut disk.batches, disk.flushed, None, random);
+                disk.flushed = disk.batches.len();
+                *producers = PartitionProducers::new(2);
+            }
+        }
+    }
+
+    /// The follower could become the leader at any time.
+    fn check_follower(&self) -> Result<(), Violation> {
+        let (end, acknowledged) = (self.follower.disk.offsets().end, self.follower.acknowledged);
+        if end < acknowledged {
+            return Err(Violation::Lost(format!("the follower lacks {end}..{acknowledged}")));
+        }
+        Ok(())
     }
 
     fn step(&mut self, random: &mut SeededRandom) {
         let id = random.random_range(self.clients.ids());
-        let stored = self.disk.batches.len();
         match random.random_range(0..100) {
             0..14 => self.clients.producer(id).send(0, random.random_range(1..=3), i64::MAX, false),
             14..40 => self.clients.send(id, self.ms),
@@ -165,8 +233,8 @@ impl World {
                 let abandoned = self.reconnect();
                 self.sockets.push(abandoned);
             }
-            97 | 98 => self.restart(stored),
-            _ => self.fail_power(random.random_range(self.durable..=stored)),
+            97 | 98 => self.restart(),
+            _ => self.fail_power(random),
         }
         self.ms += 50;
     }
@@ -180,11 +248,20 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Result<(), Violation> {
         durable: 0,
         has_clean_pages: false,
         producers: PartitionProducers::new(1),
+        follower: Follower {
+            disk: Disk::default(),
+            producers: PartitionProducers::new(2),
+            acknowledged: 0,
+        },
         clients: Clients::new(&ALL_LIBRARIES, 1),
         sockets: vec![Socket::default()],
         ms: 0,
     };
-    (0..300).for_each(|_| world.step(random));
+    for _ in 0..300 {
+        world.step(random);
+        world.step_follower(random);
+        world.check_follower()?;
+    }
     world.disk.failure = None;
     for _ in 0..1_000 {
         if world.clients.is_flushed() {
@@ -198,7 +275,9 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Result<(), Violation> {
         }
         world.ms += 50;
     }
-    world.fail_power(world.durable);
+    world.disk.batches.truncate(world.durable);
+    // No consumer can read a torn batch.
+    world.disk.batches.retain(|it| is_intact(it));
     world.clients.check(0, &world.disk)
 }
 
@@ -218,7 +297,31 @@ fn a_host_that_syncs_later_needs_each_rule() {
         Mistake::RespondsAfterFailedSync,
         Mistake::ServesRequestsThatItHasRead,
         Mistake::LoadsWithoutSync,
+        Mistake::CutsOnlyTornTail,
+        Mistake::FollowerFetchesEarly,
     ] {
         assert!(exact_seeds(2_000).any(|seed| run(seed, Some(mistake)).is_err()), "{mistake:?}");
+    }
+}
+
+/// After `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka would store the late copy's records again.
+#[test]
+fn a_late_copy_of_a_refused_batch_lets_no_batch_overtake_the_one_that_was_held_back() {
+    let (mut disk, mut producers) = (Disk::default(), PartitionProducers::new(1));
+    let (current, abandoned) = (ProducerConnection::new(), ProducerConnection::new());
+    let mut send = |connection, sequence: u8, is_full: bool| {
+        let records = sequence.into()..(sequence + 1).into();
+        let attempt = Attempt { partition: 0, records, epoch: 0, sequence: sequence.into() };
+        disk.failure = is_full.then_some((WriteOutcome::NotStored, false));
+        produce(connection, Some((&mut disk, &mut producers)), encode(0, &attempt, TODAY), TODAY)
+    };
+    let is_retried = |it| matches!(it, Err(BatchRejection::Respond(code)) if code.is_retriable());
+    assert_eq!(send(&current, 0, false), Ok(0..1));
+    assert!(is_retried(send(&current, 1, true)));
+    assert!(is_retried(send(&current, 2, false)));
+    assert_eq!(send(&abandoned, 1, false), Ok(1..2));
+    assert!(is_retried(send(&current, 3, false)));
+    for sequence in 1..=3 {
+        assert_eq!(send(&current, sequence, false), Ok(sequence.into()..(sequence + 1).into()));
     }
 }
