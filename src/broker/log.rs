@@ -658,6 +658,15 @@ impl PartitionLog {
             return Err(LogError::misuse("a recovery needs a new log"));
         }
         batch.check_checksum()?;
+        let base_offset = batch.header().base_offset;
+        if base_offset < self.end_offset {
+            warn!(
+                partition = %self.partition,
+                base_offset,
+                log_end_offset = self.end_offset,
+                "batches overlap: two brokers have probably written to this log"
+            );
+        }
         self.append_as_follower(batch, now, |_| Ok(()))
     }
 

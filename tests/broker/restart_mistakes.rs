@@ -7,7 +7,7 @@ use crate::replica::{NOW, Replica, batch, validated};
 use kafka_coordination::broker::{GroupShard, LocalProducerIds, Shard, TransactionShard};
 use kafka_coordination::group::{GroupConfig, GroupEnv};
 use kafka_coordination::metadata::ClusterImage;
-use kafka_coordination::producer::{BatchHeader, encode_records};
+use kafka_coordination::producer::{BatchHeader, RecordBatchError, encode_records};
 use kafka_coordination::transaction::{
     ProducerKey, TransactionConfig, TransactionEnv, TransactionMarker,
 };
@@ -140,6 +140,17 @@ fn the_first_batch_under_a_producer_id_that_was_issued_twice_is_logged() {
 }
 
 const DELETED: &str = "ERROR records of a coordinator were deleted";
+
+#[test]
+fn a_replay_of_batches_that_overlap_fails_and_names_two_writers() {
+    let (mut replica, other) = (recovered_log(&[1, 2]), recovered_log(&[3, 4]));
+    let overlapping = other.disk.read().last().unwrap();
+    assert_logs(&["WARN batches overlap: two brokers have probably written to this log"], || {
+        let error = RecordBatchError::Offsets { base_offset: 1, last_offset_delta: 0 };
+        assert_eq!(replica.log.replay(&overlapping, NOW), Err(error.into()));
+    });
+    assert_eq!(replica.log.end_offset(), 2);
+}
 
 #[test]
 fn retention_of_a_coordinators_log_is_logged() {
