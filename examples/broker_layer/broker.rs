@@ -10,11 +10,10 @@ use kafka_coordination::broker::{GroupShard, LogValidator, TransactionShard};
 use kafka_coordination::codecs::Codecs;
 use kafka_coordination::fetch::{CacheConfig, FetchCache};
 use kafka_coordination::group::{GroupConfig, GroupEnv};
-use kafka_coordination::transaction::{MarkId, TransactionConfig};
+use kafka_coordination::transaction::{MarkId, TransactionConfig, TransactionMarker};
 use kafka_coordination::wire::dispatch::{AppendCall, Call, FetchSessions, ListOffsetsCall, Reply};
-use kafka_coordination::wire::transaction::MarkerBatch;
 use kafka_coordination::{Clock, ErrorCode, Monotonic, SystemClock, TopicId, TopicPartition};
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::mpsc::Sender;
 
 /// It has the broker's id, the number of brokers, and the epoch of the last start.
@@ -37,7 +36,7 @@ pub(crate) struct Broker<D> {
     pub(crate) topics: Topics<D>,
     pub(crate) sessions: FetchSessions,
     /// The markers that wait to be sent, by the id of their leader.
-    pub(crate) outboxes: HashMap<i32, MarkerBatch<()>>,
+    pub(crate) outboxes: HashMap<i32, VecDeque<(MarkId, TransactionMarker, TopicPartition)>>,
     shards: Shards<Caller>,
     next_producer_expiration: Monotonic,
 }
@@ -151,7 +150,8 @@ impl<D: Disk> Broker<D> {
                         let caller = Caller::Marker(mark, partition.clone());
                         self.start(Call::write_marker(marker, partition), caller);
                     } else {
-                        self.outboxes.entry(leader).or_default().push((), mark, marker, partition);
+                        let outbox = self.outboxes.entry(leader).or_default();
+                        outbox.push_back((mark, marker, partition));
                     }
                 }
                 Output::ResolveRegexes(group_id, regexes) => {

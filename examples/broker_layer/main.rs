@@ -27,8 +27,9 @@
 //! | It never changes a leader, and keeps one copy whatever the replication factor or the assignment. A broker's partitions and coordinators are unavailable while it is down, and lost with its directory. Never format a lost broker again, or restore an old copy of it: it would repeat its producer ids. | `examples/replication.rs` |
 //! | It holds one lock while it syncs, twice for each batch. | `broker::WriteQueue` |
 //! | All records stay, and are also in memory. Each start writes them again. The files are no promised format. | the module `log` |
-//! | Only `CreateTopics` creates topics, at broker 0. They have no configs, never grow, and cannot be deleted. | `wire::dispatch::TopicAdmin` |
-//! | It also decompresses and matches patterns under its lock, so one client can stall all others. It takes 400 connections, including those of other brokers. | `crates/broker` |
+//! | Only `CreateTopics` creates topics, at broker 0. They have no configs, never grow, and cannot be deleted. So a stateful application of Kafka Streams, whose topics have configs, cannot start. | `wire::dispatch::TopicAdmin` |
+//! | It has no streams groups and no share groups. | `wire::streams`, `docs/share-groups.md` |
+//! | It also decompresses and matches patterns under its lock, so one client can stall all others. It takes 400 connections, including those of other brokers, and fewer under a low `ulimit -n`. | `crates/broker` |
 //! | It has no TLS, logins, ACLs or quotas, so it listens only on the loopback address. | `crates/broker` |
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
@@ -67,6 +68,7 @@ fn run(directory: &Path, node: Node, ports: &[u16]) -> Result {
     let server = &Server::new(broker, ports);
     let address = server.address(node.id)?;
     let listener = TcpListener::bind(address).map_err(|it| format!("{address}: {it}"))?;
+    let connections = network::connection_limit(&listener, node.peers().count())?;
     _ = writeln!(io::stdout(), "listening on {}", listener.local_addr()?);
     thread::scope(|scope| {
         scope.spawn(|| server.handle_timeouts());
@@ -76,7 +78,7 @@ fn run(directory: &Path, node: Node, ports: &[u16]) -> Result {
                 scope.spawn(move || peers::repeat_topics(server, peer));
             }
         }
-        network::accept(&listener, server)
+        network::accept(&listener, connections, server)
     })
 }
 

@@ -15,20 +15,32 @@ use std::thread;
 use std::time::Duration;
 use tracing::{debug, warn};
 
-/// Each may open one to another broker. The usual `ulimit -n` of 1,024 then leaves room for files.
 const MAX_CONNECTIONS: usize = 400;
 const MAX_FRAME_BYTES: u32 = 16 << 20;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 const PEER_TIMEOUT: Duration = Duration::from_secs(15);
 
-pub(crate) fn accept(listener: &TcpListener, server: &Server<SystemDisk>) -> ! {
+/// How many connections leave descriptors for the files, without which a write stops the broker.
+pub(crate) fn connection_limit(listener: &TcpListener, peers: usize) -> Result<usize> {
+    // A file and a refused connection need one each. Each peer gets markers and topics.
+    let reserved = 2 + 2 * peers;
+    // Each connection may open one to another broker.
+    let wanted = reserved + 2 * MAX_CONNECTIONS;
+    let free: Vec<_> = (0..wanted).map_while(|_| listener.try_clone().ok()).collect();
+    match free.len().saturating_sub(reserved) / 2 {
+        0 => Err("`ulimit -n` leaves no descriptor for a connection".into()),
+        limit => Ok(limit),
+    }
+}
+
+pub(crate) fn accept(listener: &TcpListener, limit: usize, server: &Server<SystemDisk>) -> ! {
     // Each connection holds a clone.
     let connections = Arc::new(());
     thread::scope(|scope| {
         loop {
             let spawned = listener.accept().and_then(|(socket, client)| {
-                if Arc::strong_count(&connections) > MAX_CONNECTIONS {
-                    return Err(io::Error::other("there are `MAX_CONNECTIONS` already"));
+                if Arc::strong_count(&connections) > limit {
+                    return Err(io::Error::other(format!("there are {limit} connections already")));
                 }
                 let counted = Arc::clone(&connections);
                 thread::Builder::new().spawn_scoped(scope, move || {

@@ -9,7 +9,7 @@ use kafka_coordination::wire::dispatch::{AdmissionCall, Reply};
 use kafka_coordination::wire::kafka_protocol::messages::{
     ApiKey, RequestHeader, RequestKind, ResponseKind,
 };
-use kafka_coordination::wire::transaction::AdmissionBatch;
+use kafka_coordination::wire::transaction::{AdmissionBatch, MarkerBatch};
 use kafka_coordination::wire::{decode_response, encode_request};
 use std::thread;
 use std::time::Duration;
@@ -19,6 +19,8 @@ use tracing::warn;
 pub(crate) const TOPICS_REQUEST: &[u8] = b"\xff\xff";
 /// How often the controller repeats it, for a broker that was down.
 const TOPICS_INTERVAL: Duration = Duration::from_secs(1);
+/// The most markers in one request. Their leader syncs each, and has `PEER_TIMEOUT` for all.
+const MAX_MARKERS: usize = 50;
 
 /// Returns `None` if there was no response. The request may have had its effect then.
 fn send<D: Disk>(server: &Server<D>, peer: i32, request: &[u8]) -> Option<Bytes> {
@@ -43,16 +45,27 @@ fn ask<D: Disk>(
 
 /// Takes the markers to one other broker, so that a broker that is down delays only its own.
 pub(crate) fn send_markers<D: Disk>(server: &Server<D>, peer: i32) -> ! {
+    let mut limit = MAX_MARKERS;
     let mut broker = server.lock();
     loop {
-        let Some(batch) = broker.outboxes.remove(&peer) else {
+        let Some(outbox) = broker.outboxes.get_mut(&peer).filter(|it| !it.is_empty()) else {
             broker = server.wait(broker, None);
             continue;
         };
+        let count = outbox.len().min(limit);
+        let mut batch = MarkerBatch::new();
+        for (mark, marker, partition) in outbox.drain(..count) {
+            batch.push((), mark, marker, partition);
+        }
         drop(broker);
         let response = match ask(server, peer, ApiKey::WriteTxnMarkers, 2, batch.request()) {
             Some(ResponseKind::WriteTxnMarkers(response)) => Some(response),
             _ => None,
+        };
+        limit = match response {
+            Some(_) => MAX_MARKERS.min(limit + 1),
+            // A request that has outlasted its time limit would do so again, for ever.
+            None => count.div_ceil(2),
         };
         // The shard itself repeats a marker that has failed.
         for ((), mark, outcomes) in batch.outcomes(response.as_ref()) {

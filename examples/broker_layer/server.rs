@@ -5,7 +5,7 @@ use crate::disk::Disk;
 use crate::log::{LEADER_EPOCH, Log};
 use crate::topics::{INTERNAL_TOPICS, Node};
 use crate::{Result, patterns, peers};
-use kafka_coordination::metadata::{ClusterImage, TopicView};
+use kafka_coordination::metadata::{ClusterImage, MetadataImage, TopicView};
 use kafka_coordination::wire::dispatch::{
     self, APIS, Call, Context, DATA_APIS, Exchange, FEATURES, FetchExchange, ProduceOrder,
     ProduceOutcome, Reply, TopicAdmin,
@@ -103,7 +103,7 @@ impl<D: Disk> Server<D> {
     pub(crate) fn respond(
         &self,
         header: &RequestHeader,
-        request: RequestKind,
+        mut request: RequestKind,
         client: IpAddr,
         order: &mut ProduceOrder,
     ) -> Result<Option<ResponseKind>> {
@@ -112,6 +112,7 @@ impl<D: Disk> Server<D> {
         let context = &Context::new(header, client, &image, shards, shards)
             .with_topic_regexes(&is_valid)
             .with_id_patterns(&patterns::compile);
+        clear_internal_epochs(&mut request, &image);
         Ok(Some(match request {
             RequestKind::Produce(it) => return self.produce(it, context, order),
             RequestKind::Fetch(it) => self.fetch(it, context).into(),
@@ -215,11 +216,27 @@ impl<D: Disk> Server<D> {
         image: &'a ClusterImage,
     ) -> MetadataResponse {
         let leader = |topic: TopicView<'_>, partition| {
-            // Only its leader knows the epoch of a coordinator's log. Clients do not check -1.
+            // Only its leader knows the epoch of a coordinator's log.
             let epoch = if INTERNAL_TOPICS.contains(&topic.name()) { -1 } else { LEADER_EPOCH };
             Some((self.node.leader(topic.name(), partition), epoch))
         };
         dispatch::metadata(request, context, CLUSTER_ID, &self.brokers, image.topics(), leader).0
+    }
+}
+
+/// For the leader epoch -1 of the metadata, librdkafka sends 0, which these logs would reject.
+fn clear_internal_epochs(request: &mut RequestKind, image: &ClusterImage) {
+    if let RequestKind::Fetch(fetch) = request {
+        for topic in &mut fetch.topics {
+            let by_id = image.topic_by_id(topic.topic_id.into()).map(TopicView::name);
+            if INTERNAL_TOPICS.contains(&by_id.unwrap_or(&topic.topic)) {
+                topic.partitions.iter_mut().for_each(|it| it.current_leader_epoch = -1);
+            }
+        }
+    } else if let RequestKind::ListOffsets(list) = request {
+        for topic in list.topics.iter_mut().filter(|it| INTERNAL_TOPICS.contains(&&**it.name)) {
+            topic.partitions.iter_mut().for_each(|it| it.current_leader_epoch = -1);
+        }
     }
 }
 

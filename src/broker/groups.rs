@@ -146,8 +146,13 @@ impl GroupShard {
     ///
     /// A crash can follow the deletion of a topic before the shard has deleted its offsets. A
     /// consumer of a new topic with that name would then skip records. So store the name and the id
-    /// of each deleted topic, and report them again to each new shard, before its first poll. That
-    /// keeps the offsets that were committed with another topic id.
+    /// of each deleted topic, and report them again to each new shard, before its first poll.
+    ///
+    /// An offset may have no topic id, as each that is committed with a retention time. A report
+    /// deletes such an offset by its topic's name, even if it belongs to a new topic. So forget the
+    /// deletion durably once each shard has committed its tombstones, and **create no topic of that
+    /// name before then**. A loaded shard has committed them when it was polled until `None` without
+    /// a failed `store`, and the high watermark has reached the log end offset of that moment.
     ///
     /// ```
     /// use kafka_coordination::broker::{GroupShard, PartitionLog};
@@ -167,15 +172,9 @@ impl GroupShard {
     /// };
     /// let partition = TopicPartition::new("__consumer_offsets", 0);
     /// let log = &mut PartitionLog::new(partition, Default::default());
-    /// log.set_leader_epoch(Some(0));
-    /// let mut shard = GroupShard::new(GroupConfig::default(), 0);
-    /// assert!(shard.poll(log, env, |_| Ok(())).is_none());
-    ///
-    /// // A group commits an offset for "orders".
-    /// let topic_id = TopicId::from_u128(1);
     /// let offsets = &[OffsetToCommit {
     ///     topic: "orders",
-    ///     topic_id,
+    ///     topic_id: TopicId::ZERO,
     ///     partition: 0,
     ///     offset: 42,
     ///     leader_epoch: None,
@@ -183,22 +182,37 @@ impl GroupShard {
     /// }];
     /// let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
     /// let commit = CommitOffsets { group_id: "billing", caller, retention_ms: None, offsets };
-    /// shard.coordinator().commit_offsets(RequestId(1), &commit, env);
-    /// let mut stored = Vec::new();
-    /// shard.poll(log, env, |batch| {
-    ///     stored = batch.parts().concat();
-    ///     Ok(())
-    /// });
-    /// log.advance_high_watermark(1);
     ///
-    /// // A topic was deleted, and the shard was lost before that was reported.
-    /// for (deleted, tombstones) in [(TopicId::from_u128(2), 0), (topic_id, 1)] {
-    ///     let mut shard = GroupShard::new(GroupConfig::default(), 0);
-    ///     shard.replay(&RecordBatch::read(&stored)?, &mut |_, _| None)?;
+    /// // The host stores both lists.
+    /// let (mut batches, mut deletions) = (Vec::<Vec<u8>>::new(), Vec::new());
+    /// // The second shard deletes the old topic's offset, and the third keeps the new topic's.
+    /// for (epoch, offsets_after_load) in [(0, 0), (1, 0), (2, 1)] {
+    ///     log.set_leader_epoch(Some(epoch));
+    ///     let mut shard = GroupShard::new(GroupConfig::default(), epoch);
+    ///     for batch in &batches {
+    ///         shard.replay(&RecordBatch::read(batch)?, &mut |_, _| None)?;
+    ///     }
     ///     shard.end_replay(log.end_offset());
-    ///     shard.image_changed(&ImageChanges::new([("orders", Some(deleted), None)], &[]), env);
-    ///     assert!(shard.poll(log, env, |_| Ok(())).is_none());
-    ///     assert_eq!(log.end_offset(), 1 + tombstones);
+    ///     shard.image_changed(&ImageChanges::new(deletions.clone(), &[]), env);
+    ///
+    ///     let mut poll_and_commit = |shard: &mut GroupShard, env: &mut GroupEnv<'_>| {
+    ///         while let Some(_output) = shard.poll(log, env, |batch| {
+    ///             batches.push(batch.parts().concat());
+    ///             Ok(())
+    ///         }) {}
+    ///         log.advance_high_watermark(log.end_offset());
+    ///     };
+    ///     poll_and_commit(&mut shard, env);
+    ///     assert_eq!(shard.stats().offsets, offsets_after_load);
+    ///     // The tombstones are committed. Only now may "orders" be created again.
+    ///     deletions.clear();
+    ///
+    ///     shard.coordinator().commit_offsets(RequestId(1), &commit, env);
+    ///     poll_and_commit(&mut shard, env);
+    ///     if epoch == 0 {
+    ///         // The topic is deleted, and the broker crashes before it reports that.
+    ///         deletions.push(("orders", Some(TopicId::from_u128(1)), None));
+    ///     }
     /// }
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```

@@ -5,15 +5,18 @@ use crate::Result;
 use crate::broker::Broker;
 use crate::server::Server;
 use crate::topics::Node;
+use kafka_coordination::metadata::MetadataImage;
 use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::wire::bytes::BytesMut;
 use kafka_coordination::wire::dispatch::ProduceOrder;
 use kafka_coordination::wire::encode_request;
 use kafka_coordination::wire::kafka_protocol::messages::{
-    ApiKey, CreateTopicsRequest, EndTxnRequest, FetchRequest, InitProducerIdRequest,
-    ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest,
-    RequestHeader, RequestKind, ResponseKind, TopicName, WriteTxnMarkersRequest,
+    AddPartitionsToTxnRequest, ApiKey, CreateTopicsRequest, EndTxnRequest, FetchRequest,
+    InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, OffsetCommitRequest,
+    OffsetFetchRequest, ProduceRequest, RequestHeader, RequestKind, ResponseKind, TopicName,
+    WriteTxnMarkersRequest,
+    add_partitions_to_txn_request::AddPartitionsToTxnTopic,
     create_topics_request::CreatableTopic,
     fetch_request::{FetchPartition, FetchTopic},
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
@@ -27,7 +30,7 @@ use kafka_coordination::{Clock, SystemClock};
 
 /// It has two partitions.
 const TOPIC: &str = "orders";
-const TRANSACTIONAL_ID: &str = "copier";
+pub(super) const TRANSACTIONAL_ID: &str = "copier";
 
 macro_rules! ask {
     ($client:expr, $api:ident, $version:expr, $request:expr) => {
@@ -124,6 +127,18 @@ impl Client {
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
 
+    pub(super) fn add_partitions(&self, producer: ProducerKey, partitions: Vec<i32>) {
+        let topic = AddPartitionsToTxnTopic::default().with_name(topic());
+        let request = AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(StrBytes::from_static_str(TRANSACTIONAL_ID).into())
+            .with_v3_and_below_producer_id(producer.id.into())
+            .with_v3_and_below_producer_epoch(producer.epoch)
+            .with_v3_and_below_topics(vec![topic.with_partitions(partitions)]);
+        let response = ask!(self, AddPartitionsToTxn, 3, request);
+        let results = &response.results_by_topic_v3_and_below[0].results_by_partition;
+        assert!(results.iter().all(|it| it.partition_error_code == 0));
+    }
+
     pub(super) fn commit_transaction(&self, producer: ProducerKey) {
         let request = EndTxnRequest::default()
             .with_transactional_id(StrBytes::from_static_str(TRANSACTIONAL_ID).into())
@@ -169,6 +184,27 @@ impl Client {
             rest = after;
         }
         values
+    }
+
+    /// The errors for partition 0 of a topic, from a client that takes the leader epoch for `epoch`:
+    /// those of a `Fetch` by name, of a `Fetch` by id, and of `ListOffsets`.
+    pub(super) fn errors_in_epoch(&self, name: &'static str, epoch: i32) -> [i16; 3] {
+        let id = self.0.lock().topics.image.topic_by_name(name).unwrap().id();
+        let name = TopicName::from(StrBytes::from_static_str(name));
+        let fetch = |version, topic: FetchTopic| {
+            let partitions = vec![FetchPartition::default().with_current_leader_epoch(epoch)];
+            let request =
+                FetchRequest::default().with_topics(vec![topic.with_partitions(partitions)]);
+            ask!(self, Fetch, version, request).responses[0].partitions[0].error_code
+        };
+        let by_name = fetch(12, FetchTopic::default().with_topic(name.clone()));
+        let by_id = fetch(16, FetchTopic::default().with_topic_id(id.into()));
+        let latest = ListOffsetsPartition::default().with_timestamp(-1);
+        let partitions = vec![latest.with_current_leader_epoch(epoch)];
+        let topic = ListOffsetsTopic::default().with_name(name).with_partitions(partitions);
+        let request = ListOffsetsRequest::default().with_replica_id((-1).into());
+        let response = ask!(self, ListOffsets, 7, request.with_topics(vec![topic]));
+        [by_name, by_id, response.topics[0].partitions[0].error_code]
     }
 
     /// Asks to wait 24 days for a record in partition 0.

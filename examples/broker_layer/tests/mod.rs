@@ -3,19 +3,20 @@
 //! `tests/clients/driver/broker_layer.py` has the tests with sockets and with two brokers.
 
 mod client;
+mod markers;
 mod simulated_disk;
 
 use crate::broker::Broker;
 use crate::file::DurableFile;
 use crate::log::Log;
-use crate::topics::Node;
+use crate::topics::{INTERNAL_TOPICS, Node};
 use crate::{network, peers};
 use client::Client;
 use kafka_coordination::broker::{LogValidator, PartitionLog, ValidBatch};
 use kafka_coordination::codecs::Codecs;
 use kafka_coordination::producer::{BatchHeader, Compression, ProducerConfig, encode_records};
 use kafka_coordination::wire::dispatch::ProduceOrder;
-use kafka_coordination::{Timestamp, TopicId, TopicPartition};
+use kafka_coordination::{ErrorCode, Timestamp, TopicId, TopicPartition};
 use simulated_disk::{Fault, SimulatedDisk, Stopped, Unsynced};
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -281,6 +282,18 @@ fn a_fetch_cannot_keep_its_connection_for_as_long_as_it_asks() {
         sender.send(()).unwrap();
     });
     responded.recv_timeout(Duration::from_secs(30)).unwrap();
+}
+
+/// librdkafka sends the leader epoch 0 if the metadata has -1.
+#[test]
+fn only_an_advertised_leader_epoch_is_checked() {
+    let client = Client::start(&formatted(ALONE), ALONE).unwrap();
+    client.create_topic();
+    for topic in INTERNAL_TOPICS {
+        assert_eq!(client.errors_in_epoch(topic, 0), [0; 3], "{topic}");
+    }
+    assert_eq!(client.errors_in_epoch("orders", 0), [0; 3]);
+    assert_eq!(client.errors_in_epoch("orders", 1), [ErrorCode::UnknownLeaderEpoch.code(); 3]);
 }
 
 #[test]

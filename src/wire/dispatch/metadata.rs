@@ -23,7 +23,8 @@ use crate::wire::str_bytes;
 /// first. `topics` are all topics of the context's image. `leader` returns the broker that owns a
 /// partition, if any, which is also its only replica, and the leader epoch of its log. Clients send
 /// that epoch with their fetches, which fail if it is another. If that epoch ever rises, serve
-/// `OffsetForLeaderEpoch`: a kafka-python consumer stops for good without it.
+/// `OffsetForLeaderEpoch`: a kafka-python consumer stops for good without it. For the epoch -1,
+/// librdkafka sends 0, so clear `current_leader_epoch` in each `Fetch` and `ListOffsets` of that topic.
 ///
 /// Also returns the missing topics that the client asks and is allowed to create. A host may
 /// ignore them, or create them and let the client retry, as Kafka does. They can include an

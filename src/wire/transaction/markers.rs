@@ -22,6 +22,9 @@ use crate::wire::fields::TransactionVersionField as _;
 /// `C` is the host's key for a coordinator, such as its partition of `__transaction_state` with the
 /// coordinator epoch. Markers of many coordinators may share a request.
 ///
+/// If the leader syncs each marker, a large request can outlast its time limit on every attempt, and
+/// its transactions never end. Then bound the markers of a request, and halve the bound after a timeout.
+///
 /// ```
 /// use kafka_coordination::transaction::{
 ///     TransactionCoordinator, TransactionEffect, TransactionEnv,

@@ -1,10 +1,12 @@
 """`examples/broker_layer`, as one broker and as two: the strict check, and exactly-once copies through kills."""
 
+import socket
+import struct
 import subprocess
 import time
 from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -28,12 +30,14 @@ SKIPS = (
 )
 DOWN_SECONDS = 1
 RECORDS = 300
+FEW_DESCRIPTORS = 64
 
 
 class Brokers:
     """The brokers of one cluster, each with a directory of its own."""
 
-    def __init__(self, count: int, log: Path) -> None:
+    def __init__(self, count: int, log: Path, descriptors: int | None = None) -> None:
+        self._limit = ["sh", "-c", f'ulimit -n {descriptors}; exec "$@"', "sh"] if descriptors else []
         self._program, self._log = str(build("broker_layer", "codecs,wire")), log
         self._ports, self._data = [str(port) for port in free_ports(count)], Path(directory(WORK, log.stem))
         self._processes: dict[int, Process] = {}
@@ -48,10 +52,14 @@ class Brokers:
         return [self._program, action, str(self._data / str(node)), str(node), *self._ports]
 
     def _start(self, node: int) -> None:
-        command, log = [*check.SURVIVING_THE_LIMIT, *self._command("run", node)], self._log.with_suffix(f".{node}.log")
-        process = self._processes[node] = Process(f"broker {node}", command, log, logged=True, is_server=True)
+        command = [*check.SURVIVING_THE_LIMIT, *self._limit, *self._command("run", node)]
+        log = self._log.with_suffix(f".{node}.log")
+        self._processes[node] = Process(f"broker {node}", command, log, logged=True, is_server=True)
+        self.wait_for_line(node, "listening on")
+
+    def wait_for_line(self, node: int, text: str) -> None:
         deadline = time.monotonic() + check.START_SECONDS
-        while not process.until(deadline).startswith("listening on"):
+        while text not in self._processes[node].until(deadline):
             pass
 
     def restart(self) -> None:
@@ -122,9 +130,29 @@ def copies(report: Report, brokers: Brokers, launcher: Launcher, kind: Kind) -> 
         client.quit()
 
 
+def idle_connections(report: Report, brokers: Brokers, _: Launcher) -> None:
+    """More clients connect than the broker has descriptors. The first one then makes it write to a file."""
+    host, port = brokers.address.split(":")
+    with ExitStack() as connections:
+        first, *_idle = (
+            connections.enter_context(socket.create_connection((host, int(port)), check.START_SECONDS))
+            for _ in range(FEW_DESCRIPTORS + 1)
+        )
+        brokers.wait_for_line(0, "a connection is refused")
+        # `InitProducerId` in version 0, without a client id, for the transactional id "a".
+        request = struct.pack(">hhihh1si", 22, 0, 1, -1, 1, b"a", 60_000)
+        first.sendall(struct.pack(">i", len(request)) + request)
+        # The error code follows the length, the correlation id and the throttle time.
+        response = connections.enter_context(first.makefile("rb")).read(14)
+    report.check("idle connections leave the broker descriptors for its files", response[12:] == b"\0\0", response)
+
+
 def run_scenarios(run_scenario: Callable[..., None], kinds: Collection[Kind]) -> None:
     for count in (1, 2):
         run_scenario(f"{check.PREFIX}broker-layer-{count}", check.passes, start=partial(subject, count))
+    run_scenario(
+        "host-broker-layer-descriptors", idle_connections, start=partial(Brokers, 1, descriptors=FEW_DESCRIPTORS)
+    )
     for kind in (JAVA, CONFLUENT):
         if kind in kinds:
             run_scenario(f"host-broker-layer-{kind.name}", copies, kind, start=partial(Brokers, 2))
