@@ -3,15 +3,15 @@
 use crate::disk::Disk;
 use crate::file::DurableFile;
 use crate::log::Log;
-use crate::shards::{Logs, Output, Shards};
+use crate::shards::{Output, Shards};
 use crate::topics::{INTERNAL_TOPICS, Node, Topics};
-use crate::{Result, patterns};
+use crate::{Result, patterns, writes};
 use kafka_coordination::broker::{GroupShard, LogValidator, TransactionShard};
 use kafka_coordination::codecs::Codecs;
 use kafka_coordination::fetch::{CacheConfig, FetchCache};
 use kafka_coordination::group::{GroupConfig, GroupEnv};
 use kafka_coordination::transaction::{MarkId, TransactionConfig, TransactionMarker};
-use kafka_coordination::wire::dispatch::{AppendCall, Call, FetchSessions, ListOffsetsCall, Reply};
+use kafka_coordination::wire::dispatch::{Call, FetchSessions, ListOffsetsCall, Reply};
 use kafka_coordination::{Clock, ErrorCode, Monotonic, SystemClock, TopicId, TopicPartition};
 use std::collections::{HashMap, VecDeque};
 use std::sync::mpsc::Sender;
@@ -85,7 +85,8 @@ impl<D: Disk> Broker<D> {
 
     /// Starts any call but an `Admission`. Its reply goes to `caller`, now or in a later poll.
     pub(crate) fn start(&mut self, call: Call, caller: Caller) {
-        let own = self.node.id.cast_unsigned();
+        let (own, now) = (self.node.id.cast_unsigned(), self.clock.timestamp());
+        let logs = &mut self.topics.logs;
         let reply = match call {
             Call::Group(call) if call.partition() == own => {
                 return self
@@ -96,37 +97,30 @@ impl<D: Disk> Broker<D> {
                     it.start_transaction_call(call, caller, logs, env);
                 });
             }
-            Call::Group(_) | Call::Transaction(_) => Some(ErrorCode::NotCoordinator.into()),
-            Call::NewProducerId => Some(Reply::producer_id(self.shards.new_producer_id())),
-            Call::Append(call) => self.append(call),
-            Call::ListOffsets(call) => self.list_offsets(call),
-            // The marker is committed when `with_log` returns, so the reply need not wait.
-            Call::Marker { marker, partition } => {
-                self.topics.logs.with_log(&partition, |log, store| {
-                    let appended = log.append_marker(&marker, self.clock.timestamp(), store);
-                    appended.map_or_else(|error| error.code(), |_| ErrorCode::None).into()
-                })
+            Call::Group(_) | Call::Transaction(_) => ErrorCode::NotCoordinator.into(),
+            Call::NewProducerId => Reply::producer_id(self.shards.new_producer_id()),
+            Call::Append(call) => {
+                let (validator, codecs) = (LogValidator::default(), &mut Codecs::default());
+                writes::append(call.validate_with(&validator, now, codecs), logs, now)
             }
-            // No `Call::Commit` comes, for the same reason.
-            _ => Some(ErrorCode::UnknownServerError.into()),
+            Call::Marker { marker, partition } => {
+                writes::append_marker(&marker, &partition, logs, now)
+            }
+            Call::ListOffsets(call) => self.list_offsets(call),
+            // No `Call::Commit` comes, since a batch is committed when `with_log` returns.
+            _ => ErrorCode::UnknownServerError.into(),
         };
-        self.reply(caller, reply.unwrap_or_else(|| ErrorCode::NotLeaderOrFollower.into()));
+        self.reply(caller, reply);
     }
 
-    fn append(&mut self, call: AppendCall) -> Option<Reply> {
-        let (partition, now) = (call.partition().clone(), self.clock.timestamp());
-        let mut call = call.validate_with(&LogValidator::default(), now, &mut Codecs::default());
-        self.topics.logs.with_log(&partition, |log, store| call.append(log, now, store))?;
-        // The high watermark has passed the batch by now, so `acks=all` need not wait.
-        self.topics.logs.with_log(&partition, |log, _| call.finish(log))
-    }
-
-    fn list_offsets(&self, call: ListOffsetsCall) -> Option<Reply> {
-        let log = self.topics.logs.get(call.partition())?;
-        Some(match call.search().map_or(Ok(None), |search| log.search(search)) {
+    fn list_offsets(&self, call: ListOffsetsCall) -> Reply {
+        let Some(log) = self.topics.logs.get(call.partition()) else {
+            return ErrorCode::NotLeaderOrFollower.into();
+        };
+        match call.search().map_or(Ok(None), |search| log.search(search)) {
             Ok(found) => call.finish(&log.state, found),
             Err(error) => error.code().into(),
-        })
+        }
     }
 
     fn reply(&mut self, caller: Caller, reply: Reply) {

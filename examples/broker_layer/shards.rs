@@ -2,25 +2,36 @@
 //!
 //! It has no I/O, locks or threads, and uses no other file of the example. A broker that leads
 //! several partitions of the internal topics keeps one [`Shards`] for each number.
+//!
+//! These brokers have to change it, as `crates/broker/src/coordinator` shows:
+//! - one with share groups, since it executes none of their outputs;
+//! - one with Kafka's replication or controllers, since it moves both shards together, ends their
+//!   epochs itself, fixes `transaction.version` at 2, and takes producer ids from one range.
 
 use kafka_coordination::broker::{GroupShard, LogBatch, PartitionLog, Shard, TransactionShard};
 use kafka_coordination::group::{GroupEnv, GroupOutput};
+use kafka_coordination::producer::ProducerConfig;
 use kafka_coordination::transaction::{
     MarkId, MarkOutcome, ProducerIdSlot, TransactionEnv, TransactionMarker, TransactionOutput,
 };
-use kafka_coordination::wire::dispatch::{GroupCall, Reply, TransactionCall};
+use kafka_coordination::wire::dispatch::{GroupCall, Reply, ShardCall, TransactionCall};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, TopicPartition, TransactionVersion};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use tracing::error;
 
-/// Stores a batch, or pushes it to a `WriteQueue`. An error means that it will never be stored.
+/// Stores a batch, or pushes it to a `WriteQueue`. An error means that it will never be stored, and
+/// the shard then writes its next batch at the same offset.
+///
+/// A fenced write may be stored or not, so it returns `Ok`. The host then leaves the high watermark
+/// where it is, and ends the log's epoch with `set_leader_epoch(None)`.
 pub(crate) type Store<'a> = &'a mut dyn FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>;
 
 /// The logs that the host leads.
 pub(crate) trait Logs {
     /// Runs `call` on a partition's log, or returns `None` if the host has no such log. A host whose
-    /// `Store` is durable advances the high watermark before it returns. Any other host polls
-    /// again when the high watermark has moved.
+    /// `Store` is durable advances the high watermark, or ends the epoch, before it returns. Any other
+    /// host polls again when either has changed.
     fn with_log<T>(
         &mut self,
         partition: &TopicPartition,
@@ -85,9 +96,8 @@ impl<C> Shards<C> {
         env: &mut GroupEnv<'_>,
     ) {
         let request = self.new_request(caller);
-        let start = |log: &mut _, _: Store<'_>| call.start(&mut self.groups, log, request, env);
-        let started = logs.with_log(&self.group_log, start);
-        self.started(request, started);
+        let reply = start_call(call, &mut self.groups, &self.group_log, logs, request, env);
+        self.replies.extend(reply.map(|reply| (request, reply)));
     }
 
     /// The call must be for the partition of these shards.
@@ -99,10 +109,10 @@ impl<C> Shards<C> {
         env: &GroupEnv<'_>,
     ) {
         let request = self.new_request(caller);
-        let started = self.with_transactions(env, |shard, partition, env| {
-            logs.with_log(partition, |log, _| call.start(shard, log, request, env))
+        let reply = self.with_transactions(env, |shard, partition, env| {
+            start_call(call, shard, partition, logs, request, env)
         });
-        self.started(request, started);
+        self.replies.extend(reply.map(|reply| (request, reply)));
     }
 
     pub(crate) fn marked<'a>(
@@ -112,6 +122,15 @@ impl<C> Shards<C> {
         env: &GroupEnv<'_>,
     ) {
         self.with_transactions(env, |shard, _, env| shard.marked(mark, outcomes, env));
+    }
+
+    /// Ends the epochs of both logs. The next polls give each waiting caller `NOT_COORDINATOR`, after
+    /// which its client finds the new coordinator. Drop this value only then.
+    #[allow(dead_code, reason = "only a broker whose leaders move calls it")]
+    pub(crate) fn resign(&mut self, logs: &mut impl Logs) {
+        for partition in [&self.group_log, &self.transaction_log] {
+            logs.with_log(partition, |log, _| log.set_leader_epoch(None));
+        }
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Monotonic> {
@@ -142,8 +161,7 @@ impl<C> Shards<C> {
                     GroupOutput::ResolveRegexes { group_id, regexes, .. } => {
                         return Some(Output::ResolveRegexes(group_id, regexes));
                     }
-                    // The shard appends its batches itself, and only share groups have other outputs.
-                    _ => {}
+                    other => error!(?other, "this host cannot execute an output of a shard"),
                 }
             } else {
                 match self.with_transactions(env, |it, log, env| poll_shard(it, log, logs, env))? {
@@ -153,8 +171,7 @@ impl<C> Shards<C> {
                     TransactionOutput::WriteMarker { mark, marker, partition } => {
                         return Some(Output::WriteMarker(mark, marker, partition));
                     }
-                    // This shard appends its batches itself too.
-                    _ => {}
+                    other => error!(?other, "this host cannot execute an output of a shard"),
                 }
             }
         }
@@ -164,13 +181,6 @@ impl<C> Shards<C> {
         self.last_request.0 += 1;
         self.callers.insert(self.last_request, caller);
         self.last_request
-    }
-
-    #[expect(clippy::option_option, reason = "no log, or a reply that a later poll returns")]
-    fn started(&mut self, request: RequestId, started: Option<Option<Reply>>) {
-        if let Some(reply) = started.unwrap_or_else(|| Some(ErrorCode::NotCoordinator.into())) {
-            self.replies.push_back((request, reply));
-        }
     }
 
     fn with_transactions<T>(
@@ -192,19 +202,40 @@ impl<C> Shards<C> {
     }
 }
 
-/// A poll appends the shard's batches. Their responses follow once the high watermark has moved.
+/// Returns `None` if a later poll returns the reply.
+fn start_call<S: Shard>(
+    call: ShardCall<S>,
+    shard: &mut S,
+    partition: &TopicPartition,
+    logs: &mut impl Logs,
+    request: RequestId,
+    env: &mut S::Env<'_>,
+) -> Option<Reply> {
+    let started = logs.with_log(partition, |log, _| {
+        // A shard closes only at its next poll. Until then it would serve stale offsets.
+        log.leader_epoch().map(|_| call.start(shard, log, request, env))
+    });
+    started.flatten().unwrap_or_else(|| Some(ErrorCode::NotCoordinator.into()))
+}
+
+/// A poll appends the shard's batches. Their responses follow once the high watermark has moved, or
+/// the epoch has ended.
 fn poll_shard<S: Shard>(
     shard: &mut S,
     partition: &TopicPartition,
     logs: &mut impl Logs,
     env: &mut S::Env<'_>,
 ) -> Option<S::Output> {
+    let progress = |log: &PartitionLog| (log.high_watermark(), log.leader_epoch());
     loop {
-        let (output, high_watermark) = logs.with_log(partition, |log, store| {
-            (shard.poll(log, env, store), log.high_watermark())
-        })?;
-        let has_moved = logs.with_log(partition, |log, _| log.high_watermark() > high_watermark)?;
-        if output.is_some() || !has_moved {
+        let polled =
+            logs.with_log(partition, |log, store| (shard.poll(log, env, store), progress(log)));
+        let Some((output, before)) = polled else {
+            // A log that does not lead closes the shard, so that no caller waits for a missing one.
+            let mut empty = PartitionLog::new(partition.clone(), ProducerConfig::default());
+            return shard.poll(&mut empty, env, |_| Err(ErrorCode::NotLeaderOrFollower));
+        };
+        if output.is_some() || logs.with_log(partition, |log, _| progress(log)) == Some(before) {
             return output;
         }
     }

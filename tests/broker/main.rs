@@ -4,6 +4,7 @@
 //! - [`host_mistakes`]: each mistake of the host (the embedding broker) that would break
 //!   exactly-once semantics is rejected, or is impossible.
 //! - [`restart_mistakes`]: each mistake in a restart or a load is refused or logged.
+//! - `moves`: the host of the guide's section on leaders that move, with the example's own files.
 //! - [`async_storage`]: the write queue, checkpoints, and storage that assigns offsets.
 //! - [`coordinator_compaction`]: the cleaner on the logs of both coordinators.
 //! - [`topology`], [`internal_topics`]: topology descriptions and internal topics of streams
@@ -37,6 +38,8 @@ mod host_mistakes;
 mod idempotent_producer;
 mod internal_topics;
 mod log;
+#[cfg(feature = "wire")]
+mod moves;
 mod peer_errors;
 #[allow(clippy::std_instead_of_alloc, reason = "shared")]
 #[path = "../support/recorded_groups.rs"]
@@ -50,9 +53,16 @@ mod restart_mistakes;
 mod restored_producers;
 #[path = "../support/seed.rs"]
 mod seed;
+#[cfg(feature = "wire")]
+#[allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program's")]
+#[path = "../../examples/broker_layer/shards.rs"]
+mod shards;
 #[cfg(feature = "share")]
 mod share_coordinator;
 mod topology;
+#[cfg(feature = "wire")]
+#[path = "../../examples/broker_layer/writes.rs"]
+mod writes;
 
 /// Asserts that the warnings and errors of `run` start with these texts.
 #[track_caller]

@@ -68,6 +68,7 @@ DESCRIPTIONS: Descriptions = {
     "linked": linked.run_scenarios,
     "host-stored-groups": stored_groups.kills,
     "host-broker-layer": broker_layer.copies,
+    "host-broker-layer-descriptors": broker_layer.idle_connections,
     "check-broker-layer": "The same as `check`, on one broker of `examples/broker_layer` and on two.",
     "transform": transform.transform,
     "host-exactly-once": "The same as `transform`, on `examples/exactly_once.rs`, through the proxy of `host-memory`.",

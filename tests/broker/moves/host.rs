@@ -1,0 +1,182 @@
+//! The state of one broker: it follows the assignment, starts each call, and polls its shards.
+
+use super::Mistake;
+use super::logs::OwnedLogs;
+use super::storage::Storage;
+use super::world::{Assignment, World};
+use crate::shards::{Output, Shards};
+use crate::writes;
+use kafka_coordination::broker::{GroupShard, LogValidator, Shard, TransactionShard};
+use kafka_coordination::group::{GroupConfig, GroupEnv};
+use kafka_coordination::transaction::{MarkId, TransactionConfig, TransactionMarker};
+use kafka_coordination::wire::dispatch::{Call, Reply};
+use kafka_coordination::{ErrorCode, SeededRandom, TopicPartition};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::mpsc::Sender;
+
+type Caller = Sender<Reply>;
+
+/// A marker that has to be sent, with the number of the shard that waits for its outcome.
+pub(super) type Marker = (i32, MarkId, TransactionMarker, TopicPartition);
+
+pub(super) struct Broker {
+    id: i32,
+    world: Rc<World>,
+    random: SeededRandom,
+    /// What this process has applied.
+    assignment: Assignment,
+    pub(super) logs: OwnedLogs,
+    /// By their partition number.
+    shards: BTreeMap<i32, Shards<Caller>>,
+    pub(super) outbox: Vec<Marker>,
+}
+
+impl Broker {
+    pub(super) fn new(world: Rc<World>, id: i32) -> Self {
+        Self {
+            id,
+            random: SeededRandom::new(world.pick(0..usize::MAX) as u64),
+            assignment: Assignment::new(),
+            logs: OwnedLogs { storage: Storage::new(Rc::clone(&world), id), logs: BTreeMap::new() },
+            shards: BTreeMap::new(),
+            outbox: Vec::new(),
+            world,
+        }
+    }
+
+    pub(super) fn apply(&mut self, assignment: &Assignment) {
+        for (partition, &owner) in assignment {
+            // The version also shows a partition that has moved away and back.
+            if self.assignment.insert(partition.clone(), owner) == Some(owner) {
+                continue;
+            }
+            let is_owner = owner.broker == self.id;
+            if partition.topic.as_str() == GroupShard::TOPIC {
+                if self.world.has(Mistake::DropsShards) {
+                    self.shards.remove(&partition.partition);
+                }
+                self.resign(partition.partition);
+                if is_owner && let Some(shards) = self.load(partition.partition, owner.version) {
+                    self.shards.insert(partition.partition, shards);
+                }
+            } else {
+                self.logs.logs.remove(partition);
+                if is_owner {
+                    self.logs.open(partition, owner.version, self.world.time());
+                }
+            }
+        }
+    }
+
+    fn load(&mut self, index: i32, version: u32) -> Option<Shards<Caller>> {
+        // A `JoinGroup` waits for this delay, and so can meet a move.
+        let group_config = GroupConfig::default().with_initial_rebalance_delay_ms(200);
+        let (transaction_config, now) = (TransactionConfig::default(), self.world.time());
+        let new_groups = |epoch| GroupShard::new(group_config, epoch);
+        let groups = self.logs.load(index, version, now, new_groups)?;
+        let new_transactions = |epoch| TransactionShard::new(transaction_config, epoch);
+        let transactions = self.logs.load(index, version, now, new_transactions)?;
+        Some(Shards::new(index, groups, transactions, self.logs.storage.reserve_producer_ids()))
+    }
+
+    fn resign(&mut self, index: i32) {
+        self.with_shards(index, |shards, logs, _| shards.resign(logs));
+        self.poll(index);
+        self.shards.remove(&index);
+        for topic in [GroupShard::TOPIC, TransactionShard::TOPIC] {
+            self.logs.logs.remove(&TopicPartition::new(topic, index));
+        }
+    }
+
+    /// Starts any call but an `Admission`. Its reply goes to `caller`, now or in a later poll.
+    pub(super) fn start(&mut self, call: Call, caller: Caller) {
+        if let Some(partition) = self.partition_of(&call) {
+            self.logs.check_claim(&partition);
+        }
+        let now = self.world.time();
+        let leads = |index: u32| self.shards.contains_key(&index.cast_signed());
+        let reply = match call {
+            Call::Group(call) if leads(call.partition()) => {
+                self.with_shards(call.partition().cast_signed(), |shards, logs, env| {
+                    shards.start_group_call(call, caller, logs, env);
+                });
+                return;
+            }
+            Call::Transaction(call) if leads(call.partition()) => {
+                self.with_shards(call.partition().cast_signed(), |shards, logs, env| {
+                    shards.start_transaction_call(call, caller, logs, env);
+                });
+                return;
+            }
+            Call::Group(_) | Call::Transaction(_) => ErrorCode::NotCoordinator.into(),
+            // A broker may have no shard to take an id from.
+            Call::NewProducerId => {
+                Reply::producer_id(Ok(self.logs.storage.reserve_producer_ids().start))
+            }
+            Call::Append(call) => {
+                let call = call.validate(&LogValidator::default(), now, &mut |_, _| None);
+                writes::append(call, &mut self.logs, now)
+            }
+            Call::Marker { marker, partition } => {
+                writes::append_marker(&marker, &partition, &mut self.logs, now)
+            }
+            // The clients ask for no timestamp.
+            Call::ListOffsets(call) => match self.logs.logs.get(call.partition()) {
+                Some(log) => call.finish(&log.state, None),
+                None => ErrorCode::NotLeaderOrFollower.into(),
+            },
+            other => panic!("{other:?}"),
+        };
+        caller.send(reply).unwrap();
+    }
+
+    fn partition_of(&self, call: &Call) -> Option<TopicPartition> {
+        let internal = |topic, index: u32| TopicPartition::new(topic, index.cast_signed());
+        match call {
+            Call::Group(call) => Some(internal(GroupShard::TOPIC, call.partition())),
+            Call::Transaction(call) => Some(internal(TransactionShard::TOPIC, call.partition())),
+            Call::Append(_) if self.world.has(Mistake::NoCheckBeforeProduce) => None,
+            Call::Append(call) => Some(call.partition().clone()),
+            Call::ListOffsets(call) => Some(call.partition().clone()),
+            Call::Marker { partition, .. } => Some(partition.clone()),
+            _ => None,
+        }
+    }
+
+    /// Handles the deadlines that are due, and polls all shards.
+    pub(super) fn poll_all(&mut self) {
+        for index in self.shards.keys().copied().collect::<Vec<_>>() {
+            self.with_shards(index, |shards, _, env| {
+                if shards.next_deadline().is_some_and(|deadline| deadline <= env.now) {
+                    shards.handle_timeout(env);
+                }
+            });
+            self.poll(index);
+        }
+    }
+
+    fn poll(&mut self, index: i32) {
+        while let Some(output) = self.with_shards(index, Shards::poll).flatten() {
+            match output {
+                Output::Reply(caller, reply) => caller.send(reply).unwrap(),
+                Output::WriteMarker(mark, marker, partition) => {
+                    self.outbox.push((index, mark, marker, partition));
+                }
+                Output::ResolveRegexes(group_id, regexes) => panic!("{group_id} has {regexes:?}"),
+            }
+        }
+    }
+
+    /// Returns `None` if this broker does not have these shards.
+    pub(super) fn with_shards<T>(
+        &mut self,
+        index: i32,
+        call: impl FnOnce(&mut Shards<Caller>, &mut OwnedLogs, &mut GroupEnv<'_>) -> T,
+    ) -> Option<T> {
+        let Self { world, random, .. } = self;
+        let env =
+            &mut GroupEnv { now: world.now(), time: world.time(), image: &world.image, random };
+        Some(call(self.shards.get_mut(&index)?, &mut self.logs, env))
+    }
+}

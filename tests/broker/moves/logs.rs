@@ -1,0 +1,138 @@
+//! The logs that one broker has taken over, and the checks of their claims.
+
+use super::storage::{Storage, Takeover};
+use crate::shards::{Logs, Store};
+use kafka_coordination::broker::{PartitionLog, Shard};
+use kafka_coordination::producer::{FirstSequence, ProducerConfig, RecordBatch};
+use kafka_coordination::wire::bytes::Bytes;
+use kafka_coordination::{Timestamp, TopicPartition};
+use std::collections::BTreeMap;
+use std::iter;
+
+/// The leader epoch of a client's topic, whatever the epoch of its claim.
+pub(super) const LEADER_EPOCH: i32 = 0;
+
+pub(super) struct Log {
+    pub(super) state: PartitionLog,
+    /// By their last offset.
+    pub(super) batches: BTreeMap<i64, Bytes>,
+    /// The epoch of the claim, which names the file that this broker writes.
+    epoch: i32,
+}
+
+pub(super) struct OwnedLogs {
+    pub(super) storage: Storage,
+    pub(super) logs: BTreeMap<TopicPartition, Log>,
+}
+
+/// The batches before the first one that is torn.
+pub(super) fn intact_batches(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatch<'_>> {
+    iter::from_fn(move || {
+        let (batch, rest) = RecordBatch::read_first(bytes).ok()?;
+        bytes = rest;
+        batch.check_checksum().is_ok().then_some(batch)
+    })
+}
+
+/// Returns the new epoch and the log's bytes, or `None` if a later owner has claimed the partition.
+fn take_over(storage: &Storage, partition: &TopicPartition, version: u32) -> Option<(i32, Bytes)> {
+    let epoch = storage.claim(partition, version)?;
+    let Takeover { epoch: last_epoch, mut earlier } = storage.last_takeover(partition);
+    let mut content = Vec::new();
+    for &(epoch, length) in &earlier {
+        content.extend_from_slice(&storage.read(partition, epoch)[..length]);
+    }
+    let last_file = storage.read(partition, last_epoch);
+    let length = intact_batches(&last_file).map(|it| it.bytes().len()).sum();
+    content.extend_from_slice(&last_file[..length]);
+    // The former owner may not have synced these batches, and this one acknowledges their retries.
+    storage.sync(partition, last_epoch);
+    earlier.push((last_epoch, length));
+    storage.store_takeover(partition, Takeover { epoch, earlier });
+    // A later owner may have read less, so that these batches are not the partition's.
+    storage.has_claim(partition, epoch).then(|| (epoch, content.into()))
+}
+
+impl OwnedLogs {
+    /// Takes a partition over, and returns the epoch of the claim.
+    pub(super) fn open(
+        &mut self,
+        partition: &TopicPartition,
+        version: u32,
+        now: Timestamp,
+    ) -> Option<i32> {
+        let (epoch, content) = take_over(&self.storage, partition, version)?;
+        let config = ProducerConfig::recommended().with_first_sequence(FirstSequence::Any);
+        let mut state = PartitionLog::new(partition.clone(), config);
+        let (mut batches, mut rest) = (BTreeMap::new(), &content[..]);
+        while !rest.is_empty() {
+            let (batch, after) = RecordBatch::read_first(rest).unwrap();
+            state.replay(&batch, now).unwrap();
+            batches.insert(batch.header().last_offset(), content.slice_ref(batch.bytes()));
+            rest = after;
+        }
+        state.advance_high_watermark(state.end_offset());
+        state.set_leader_epoch(Some(LEADER_EPOCH));
+        self.logs.insert(partition.clone(), Log { state, batches, epoch });
+        Some(epoch)
+    }
+
+    /// Takes a shard's partition over, and loads a shard that `new` creates for the claim's epoch.
+    pub(super) fn load<S: Shard>(
+        &mut self,
+        index: i32,
+        version: u32,
+        now: Timestamp,
+        new: impl FnOnce(i32) -> S,
+    ) -> Option<S> {
+        let partition = TopicPartition::new(S::TOPIC, index);
+        let epoch = self.open(&partition, version, now)?;
+        let (mut shard, log) = (new(epoch), self.logs.get_mut(&partition)?);
+        log.state.set_leader_epoch(Some(epoch));
+        for bytes in log.batches.values() {
+            shard.replay(&RecordBatch::read(bytes).unwrap(), &mut |_, _| None).unwrap();
+        }
+        shard.end_replay(log.state.end_offset());
+        Some(shard)
+    }
+
+    /// The epoch of this broker's claim, which differs after each load.
+    pub(super) fn epoch(&self, partition: &TopicPartition) -> Option<i32> {
+        self.logs.get(partition).map(|log| log.epoch)
+    }
+
+    pub(super) fn check_claim(&mut self, partition: &TopicPartition) {
+        if let Some(log) = self.logs.get_mut(partition)
+            && !self.storage.has_claim(partition, log.epoch)
+        {
+            log.state.set_leader_epoch(None);
+        }
+    }
+}
+
+impl Logs for OwnedLogs {
+    fn with_log<T>(
+        &mut self,
+        partition: &TopicPartition,
+        call: impl FnOnce(&mut PartitionLog, Store<'_>) -> T,
+    ) -> Option<T> {
+        let Log { state, batches, epoch } = self.logs.get_mut(partition)?;
+        let end_offset = state.end_offset();
+        let result = call(state, &mut |batch| {
+            let bytes = batch.parts().concat();
+            self.storage.append(partition, *epoch, &bytes);
+            self.storage.sync(partition, *epoch);
+            batches.insert(batch.header().last_offset(), bytes.into());
+            Ok(())
+        });
+        if state.end_offset() > end_offset {
+            if self.storage.has_claim(partition, *epoch) {
+                // The next owner claims before it reads, so it finds these batches.
+                state.advance_high_watermark(state.end_offset());
+            } else {
+                state.set_leader_epoch(None);
+            }
+        }
+        Some(result)
+    }
+}

@@ -1,0 +1,175 @@
+//! One broker's process: a task for each request that it serves, and for each marker that it sends.
+
+use super::Mistake;
+use super::host::{Broker, Marker};
+use super::logs::Log;
+use super::world::{Request, SHARDS, Task, World, poll_tasks, receive};
+use kafka_coordination::broker::{Shard, TransactionShard};
+use kafka_coordination::fetch::{CacheConfig, FetchCache};
+use kafka_coordination::wire::dispatch::{
+    AdmissionCall, Call, Context, Exchange, FetchExchange, FetchSessions, ProduceOrder,
+    ProduceOutcome, Reply,
+};
+use kafka_coordination::wire::kafka_protocol::messages::{
+    ApiKey, FetchRequest, FetchResponse, ProduceRequest, RequestKind, ResponseKind,
+};
+use kafka_coordination::wire::transaction::{AdmissionBatch, MarkerBatch};
+use kafka_coordination::{ErrorCode, SeededRandom, TopicPartition};
+use std::cell::RefCell;
+use std::mem;
+use std::rc::Rc;
+use std::sync::mpsc;
+
+pub(super) struct Process {
+    server: Rc<Server>,
+    tasks: Vec<Task>,
+}
+
+impl Process {
+    pub(super) fn new(world: Rc<World>, id: i32) -> Self {
+        let broker = RefCell::new(Broker::new(Rc::clone(&world), id));
+        Self { server: Rc::new(Server { id, world, broker }), tasks: Vec::new() }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
+    pub(super) fn step(&mut self, request: Option<Request>) {
+        let Server { id, world, broker } = &*self.server;
+        broker.borrow_mut().apply(&world.assignment_at(*id));
+        broker.borrow_mut().poll_all();
+        if let Some(request) = request {
+            self.tasks.push(Box::pin(Rc::clone(&self.server).serve(request)));
+        }
+        poll_tasks(&mut self.tasks);
+        for marker in mem::take(&mut broker.borrow_mut().outbox) {
+            self.tasks.push(Box::pin(Rc::clone(&self.server).send_marker(marker)));
+        }
+    }
+}
+
+struct Server {
+    id: i32,
+    world: Rc<World>,
+    broker: RefCell<Broker>,
+}
+
+impl Server {
+    async fn serve(self: Rc<Self>, Request { header, body, connection }: Request) {
+        let client = [127, 0, 0, 1].into();
+        let context = &Context::new(&header, client, &self.world.image, SHARDS, SHARDS);
+        let response = match body {
+            RequestKind::Produce(it) => self.produce(it, context).await,
+            RequestKind::Fetch(it) => self.fetch(&it, context).into(),
+            RequestKind::ListOffsets(it) => {
+                self.exchange(Exchange::list_offsets(it, context), context).await.into()
+            }
+            it => self.exchange(Exchange::new(it, context).unwrap(), context).await,
+        };
+        // This fails if the sender has given the request up.
+        _ = connection.send(response);
+    }
+
+    async fn exchange<R>(&self, mut exchange: Exchange<R>, context: &Context<'_>) -> R {
+        while let Some((id, call)) = exchange.next_call() {
+            exchange.complete(id, self.run(call).await);
+        }
+        exchange.into_response(context)
+    }
+
+    async fn produce(&self, request: ProduceRequest, context: &Context<'_>) -> ResponseKind {
+        // Each request has a connection of its own.
+        let mut order = ProduceOrder::default();
+        let mut exchange = order.begin(request, context, self.world.time());
+        while let Some((id, call)) = exchange.next_call() {
+            exchange.complete(id, self.run(call).await);
+        }
+        order.end(&mut exchange, self.world.time());
+        match exchange.into_response(context, 0) {
+            ProduceOutcome::Respond(response) => response.into(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// No fetch of the clients waits, or has a session.
+    fn fetch(&self, request: &FetchRequest, context: &Context<'_>) -> FetchResponse {
+        let sessions = &mut FetchSessions::new(FetchCache::new(CacheConfig::default()));
+        let (logs, now) = (&mut self.broker.borrow_mut().logs, self.world.now());
+        let mut fetch = FetchExchange::new(request, 0, context, sessions, now);
+        while let Some(call) = fetch.next_call() {
+            logs.check_claim(call.partition());
+            let Some(Log { state, batches, .. }) = logs.logs.get(call.partition()) else {
+                fetch.fail(&call, ErrorCode::NotLeaderOrFollower);
+                continue;
+            };
+            if let Some(read) = fetch.start(&call, state) {
+                let batches = batches.range(read.offsets.start..).map(|it| it.1.clone());
+                fetch.complete(&call, state, batches);
+            }
+        }
+        fetch.finish(context, sessions, &mut SeededRandom::new(0), 0, now).into_response()
+    }
+
+    async fn run(&self, call: Call) -> Reply {
+        if let Call::Admission(call) = call {
+            return self.verify(call).await;
+        }
+        let (caller, reply) = mpsc::channel();
+        self.broker.borrow_mut().start(call, caller);
+        self.broker.borrow_mut().poll_all();
+        let reply = receive(reply, || false).await;
+        reply.unwrap_or_else(|| panic!("broker {} has dropped a call without a reply", self.id))
+    }
+
+    async fn verify(&self, call: AdmissionCall) -> Reply {
+        let epochs = || -> Vec<_> {
+            let logs = &self.broker.borrow().logs;
+            let epochs = call.admissions().map(|it| logs.epoch(it.partition()));
+            epochs.filter(|_| !self.world.has(Mistake::KeepsVerifications)).collect()
+        };
+        let epochs_before = epochs();
+        self.world.sleep(call.backoff_ms().into()).await;
+        let index = call.local_call().partition().cast_signed();
+        let partition = TopicPartition::new(TransactionShard::TOPIC, index);
+        let mut batch = AdmissionBatch::default();
+        call.admissions().for_each(|admission| batch.push(call.transactional_id(), admission, ()));
+        let request = batch.request().into();
+        let response = match self.ask(&partition, ApiKey::AddPartitionsToTxn, 5, request).await {
+            Some(ResponseKind::AddPartitionsToTxn(response)) => Some(response),
+            _ => None,
+        };
+        // A log that was loaded meanwhile would respond with `INVALID_TXN_STATE`, which is fatal.
+        let response = response.filter(|_| epochs() == epochs_before);
+        call.finish_remote(batch.outcomes(response.as_ref()).map(|((), outcome)| outcome))
+    }
+
+    async fn send_marker(self: Rc<Self>, (index, mark, marker, partition): Marker) {
+        let mut batch = MarkerBatch::new();
+        batch.push((), mark, marker, partition.clone());
+        let request = batch.request().into();
+        let response = match self.ask(&partition, ApiKey::WriteTxnMarkers, 2, request).await {
+            Some(ResponseKind::WriteTxnMarkers(response)) => Some(response),
+            _ => None,
+        };
+        let mut broker = self.broker.borrow_mut();
+        for ((), mark, outcomes) in batch.outcomes(response.as_ref()) {
+            // The shards of a later load ignore this `mark`.
+            broker.with_shards(index, |shards, _, env| shards.marked(mark, outcomes, env));
+        }
+        broker.poll_all();
+    }
+
+    /// Sends a request to a partition's leader, even if that is this broker. Gives it up at a move.
+    async fn ask(
+        &self,
+        partition: &TopicPartition,
+        api: ApiKey,
+        version: i16,
+        request: RequestKind,
+    ) -> Option<ResponseKind> {
+        let leader = self.world.leader_at(self.id, partition);
+        let response = self.world.send(leader, api, version, request);
+        receive(response, || self.world.leader_at(self.id, partition) != leader).await
+    }
+}
