@@ -375,7 +375,7 @@ fn the_guides_show_the_code_that_the_tests_run() {
         rust_files(&root.join(path)).into_iter().map(|it| it.1).collect()
     };
     for (guide, files) in [
-        ("broker-layer", folder("examples/broker_layer")),
+        ("broker-layer", [folder("examples/broker_layer"), folder("tests/broker/moves")].concat()),
         ("modules/group", folder("examples/stored_groups")),
         ("modules/kraft", ["crates/quorum/examples", "crates/quorum/tests"].map(folder).concat()),
         ("modules/kraft-operations", folder("crates/quorum/tests")),

@@ -33,6 +33,24 @@ use crate::topic::TopicPartition;
 ///
 /// If logs have locks of their own, take the queue's lock last: `push` runs under a log's.
 ///
+/// The host also has these duties:
+///
+/// - A full queue refuses batches, which reorders or loses the records of a producer without
+///   idempotence. So let a `Produce` wait for room before its append, as `wire::standalone` does. Let it
+///   also wait while a write is overdue, or an outage queues each retry.
+/// - A request that is cancelled must not cancel a write. So write in a task of its own.
+/// - Once you report a write as stored, clients may fetch its batches. So add them to your index first.
+///   After the report, poll whatever waits for an updated log: its shard, its `Call::Commit`s, its
+///   fetches and its markers.
+/// - After a failed write, a log may report [`needs_recovery`](PartitionLog::needs_recovery). Replace
+///   that log, and rebuild your index of it. A write that was dropped may produce no update, so check
+///   `needs_recovery` also while nothing is written.
+/// - Before a broker takes over a partition, fence the former owner in the storage. None of that owner's
+///   writes may appear later. If one of its writes is missing, ignore all that follow it.
+/// - [`LocalProducerIds::take`](super::LocalProducerIds::take) and `SegmentReader` block while they use the
+///   storage. Take producer ids from [`ProducerIds`](crate::producer::ProducerIds) instead, and store the
+///   end of each block of ids before you pass the block to it.
+///
 /// ```
 /// use kafka_coordination::broker::{LogValidator, PartitionLog, WriteQueue};
 /// use kafka_coordination::producer::{BatchHeader, encode_records};

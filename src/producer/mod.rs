@@ -300,6 +300,10 @@
 //! - with a `dispatch::ProduceOrder` of the feature `wire`, when the client retries a later batch
 //!   without it. Only a connection shows that, since a log also gets late copies of a batch.
 //!
+//! A refused batch never comes again if it expires in the client, is purged, or is stored by another
+//! broker. Some versions of sarama before 1.62 retry their batches in any order. The earlier batch can
+//! then fail with `OUT_OF_ORDER_SEQUENCE_NUMBER`, as it does with Kafka.
+//!
 //! It never holds back a batch of another epoch. `MESSAGE_TOO_LARGE` is no refusal of a log, since
 //! librdkafka gives such a batch up. Java's client splits a batch that is too large, and renumbers
 //! the batches in flight for a new epoch. Only a `ProduceOrder` or a [`PartitionProducers`] keeps
@@ -334,6 +338,7 @@
 //! in an empty log. If another producer has written first, the first batch is lost without a warning.
 //! With that setting, librdkafka and aiokafka deliver nothing more once their topic is created again.
 //!
+//! A restart forgets all refusals, which is safe, since it also closes the connections.
 //! No broker knows what another has refused. As in Kafka, a new leader stores the second batch of
 //! an unknown producer if it comes first, unless [`FirstSequence`] forbids it.
 //!

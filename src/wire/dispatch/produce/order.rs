@@ -44,8 +44,18 @@ const MAX_FAILURES: usize = 1024;
 /// | any other error | `NOT_ENOUGH_REPLICAS`, if the log does not know the producer. Any other log rejects a gap by itself |
 /// | a topic id that was unknown | `UNKNOWN_TOPIC_ID` in such a log, whichever topic the batch is for |
 ///
-/// That costs one retry to a client that has given the failed batch up, and sarama up to 1.46 can fail valid
-/// records instead. A topic has one order under its name and under each id that it has had.
+/// A topic has one order under its name and under each id that it has had, since Java's client keeps its
+/// sequences when its topic is created again. The last row holds for five minutes, and for the same partition
+/// number. An unknown id does not say which topic it was for, so that row can also hit the producer's first
+/// batch to another topic.
+///
+/// All this costs one retry to a client that has given the failed batch up. With idempotence, sarama up to
+/// 1.46 can instead fail dozens of valid records after its first batch has failed for good, as when it is too
+/// large. It starts a new epoch, and retries the next batch with the old one. It reports these failures, and
+/// version 1.50 does not have them. Kafka stores that next batch, which harms other clients.
+///
+/// One defect remains, which Kafka has too. After an error that it does not retry, librdkafka starts a new
+/// epoch. It may then repeat a batch whose response was lost.
 ///
 /// [`begin`](Self::begin) a request, run its calls, and [`end`](Self::end) it before the next
 /// begins. A wait for a [commit](crate::wire::dispatch::Call::Commit) or for replication may come
