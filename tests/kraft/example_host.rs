@@ -211,7 +211,7 @@ impl Run {
             17..=20 => self.quorum.max_delay_ms = self.choices.pick(&[5, 5, 50, 50, 300, 2_500]),
             21..=28 => self.change_voters(id),
             29..=38 => self.list_topics(id),
-            39..=46 => self.quorum.node(id)?.max_step_ms = self.choices.pick(&[0, 0, 20, 300]),
+            39..=46 => self.quorum.node(id)?.max_step_ms = self.choices.pick(&[0, 20, 300, 2_500]),
             47..=54 => {
                 self.quorum.node(id)?.max_flush_step_ms = self.choices.pick(&[0, 20, 300, 2_500]);
             }

@@ -340,6 +340,18 @@ BUGS = [
         "false",
     ),
     swap(
+        "quorum: a snapshot has an id within a batch",
+        QUORUM + "delivery.rs",
+        "self.next_offset > self.from",
+        "false",
+    ),
+    swap(
+        "quorum: a snapshot has an id within a batch",
+        QUORUM + "host.rs",
+        "batch_end.unwrap_or(self.applied)",
+        "batch_end.unwrap_or(OffsetAndEpoch::new(offset + 1, epoch))",
+    ),
+    swap(
         "quorum: a delivery outlasts its log",
         QUORUM + "host.rs",
         "self.delivery.take().is_some()",

@@ -8,6 +8,7 @@ use kafka_coordination::RequestId;
 use kafka_coordination::kraft::ReplicaRole;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::rc::Rc;
 
 /// Three voters, and their leader.
@@ -205,22 +206,30 @@ fn a_committed_command_gets_its_response_also_after_the_leader_has_changed() -> 
     Ok(())
 }
 
+/// The delivery has more batches than one read returns.
 #[test]
 fn a_snapshot_replaces_a_delivery_that_is_half_done() -> Result<()> {
     let (mut quorum, leader) = elected(SETTINGS)?;
     let follower = leader % 3 + 1;
-    quorum.node(follower)?.max_step_ms = 4_000;
-    for name in 0..60 {
-        create(&mut quorum, leader, name);
-        if name >= 19 {
-            quorum.advance(200)?;
-            quorum.node(follower)?.is_cut_off = true;
+    let create_each = |quorum: &mut Quorum, names: Range<usize>| -> Result<()> {
+        for name in names {
+            create(quorum, leader, name);
+            quorum.advance(100)?;
         }
+        Ok(())
+    };
+    quorum.node(follower)?.max_step_ms = 600_000;
+    create_each(&mut quorum, 0..20)?;
+    // The first delivery has one batch, and the second has all others.
+    while topic_count(&quorum, follower) < 2 {
+        quorum.advance(100)?;
     }
-    assert!((1..20).contains(&topic_count(&quorum, follower)));
+    quorum.node(follower)?.is_cut_off = true;
+    create_each(&mut quorum, 20..60)?;
     quorum.node(follower)?.is_cut_off = false;
-    quorum.node(follower)?.max_step_ms = 1_000;
-    quorum.advance(30_000)?;
+    assert!(topic_count(&quorum, follower) < 4);
+    quorum.node(follower)?.max_step_ms = 0;
+    quorum.advance(600_000)?;
     assert_eq!((quorum.installed_snapshot_count, topic_count(&quorum, follower)), (1, 60));
     Ok(())
 }
