@@ -284,8 +284,9 @@ impl Run {
             (0..250).try_for_each(|step| self.step(round * 250 + step))?;
             self.heal()?;
             self.check(1_000 + round)?;
-            // All nodes have all records, so the quorum can afford the loss of one disk.
-            if round == 0 && self.choices.one_in(2) {
+            // All nodes have all records, so three voters can afford the loss of one disk. Two
+            // removals that were on their way together can have left fewer.
+            if round == 0 && self.voters_of(1).unwrap().len() >= 3 && self.choices.one_in(2) {
                 let id = self.choices.pick(&NODES);
                 self.lose_synced_records(id)?;
                 self.quorum.replace_disk(id)?;
