@@ -9,7 +9,9 @@
 //! way. [`FetchExchange`] serves `Fetch`, and has its own example. With the feature `share`,
 //! `SharePartitionManager` serves `ShareFetch` and `ShareAcknowledge`. [`TopicAdmin`], [`delete_records()`],
 //! [`describe_configs`] and [`alter_configs()`] serve the admin APIs of topics, and [`describe_producers`] and
-//! [`describe_log_dirs`] those of replicas.
+//! [`describe_log_dirs`] those of replicas. [`metadata()`], [`find_coordinator`] and [`api_versions_response`]
+//! build the responses to `Metadata`, `FindCoordinator` and `ApiVersions`, for which the host names the
+//! brokers and leaders, or its own APIs.
 //!
 //! ```
 //! use kafka_coordination::broker::{GroupShard, PartitionLog};
