@@ -324,7 +324,7 @@ BUGS = [
         "self.replica.log().end_offset()",
         "self.replica.flushed(",
     ),
-    swap("quorum: a flush is reported before it has finished", QUORUM + "flush.rs", "!disk.poll_flush()?", "false"),
+    swap("quorum: a flush is reported before it has finished", QUORUM + "flush.rs", "disk.poll_flush()?", "true"),
     swap(
         "quorum: a shared flush covers only the first that waits",
         QUORUM + "flush.rs",

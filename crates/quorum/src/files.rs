@@ -63,7 +63,7 @@ struct Flush {
 
 impl Flush {
     fn run(&self) -> io::Result<()> {
-        self.last_segment.as_deref().map_or(Ok(()), File::sync_data)?;
+        self.last_segment.as_deref().map_or(Ok(()), sync_segment)?;
         store_offset(&self.synced_end_offset, self.end_offset)
     }
 }
@@ -174,9 +174,7 @@ impl FileDisk {
                 opened = options.open(&path);
             }
         }
-        opened.map_err(|error| {
-            io::Error::new(error.kind(), format!("{} cannot be opened: {error}", path.display()))
-        })
+        opened.map_err(|error| failed(format_args!("{} cannot be opened", path.display()), &error))
     }
 
     fn create_file(&self, name: &str) -> io::Result<File> {
@@ -321,7 +319,7 @@ impl Disk for FileDisk {
     }
 
     fn sync_log(&mut self) -> io::Result<()> {
-        self.segments.values().next_back().map_or(Ok(()), |last| last.file.sync_data())
+        self.segments.values().next_back().map_or(Ok(()), |last| sync_segment(&last.file))
     }
 
     fn start_flush(&mut self, end_offset: i64) -> io::Result<()> {
@@ -440,11 +438,22 @@ fn read(mut file: &File, position: u64, max_length: usize) -> io::Result<Vec<u8>
     Ok(bytes)
 }
 
+fn sync_segment(file: &File) -> io::Result<()> {
+    file.sync_data().map_err(|error| failed("the log cannot be synced", &error))
+}
+
 /// A write within one sector is atomic, and takes one sync less than a rename.
 fn store_offset(mut file: &File, offset: i64) -> io::Result<()> {
-    file.rewind()?;
-    file.write_all(&with_complement(offset))?;
-    file.sync_data()
+    let mut store = || {
+        file.rewind()?;
+        file.write_all(&with_complement(offset))?;
+        file.sync_data()
+    };
+    store().map_err(|error| failed(format_args!("`{SYNCED_END_OFFSET}` cannot be stored"), &error))
+}
+
+fn failed(what: impl Display, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{what}: {error}"))
 }
 
 fn no_flusher() -> io::Error {

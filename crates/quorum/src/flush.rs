@@ -37,23 +37,26 @@ impl Flushes {
             self.deadline = Some(now.saturating_add(self.timeout_ms.into()));
         }
         // A leader that went on responding would stay in office, perhaps without commits.
-        if self.deadline <= Some(now) {
-            disk.finish_flush()?;
-        } else if !disk.poll_flush()? {
-            return Ok(Vec::new());
+        if self.deadline <= Some(now) || disk.poll_flush()? {
+            return self.finish_running(disk);
         }
+        Ok(Vec::new())
+    }
+
+    /// Blocks until no flush runs. Those that wait start with the next `poll`.
+    pub(crate) fn finish_running(&mut self, disk: &mut impl Disk) -> io::Result<Vec<i64>> {
+        disk.finish_flush()?;
         self.deadline = None;
         Ok(take(&mut self.running))
     }
 
     /// Blocks until all flushes have finished.
     pub(crate) fn finish(&mut self, disk: &mut impl Disk) -> io::Result<Vec<i64>> {
-        disk.finish_flush()?;
-        self.deadline = None;
+        let mut finished = self.finish_running(disk)?;
         if let Some(&end_offset) = self.waiting.last() {
             sync(disk, end_offset)?;
         }
-        self.running.append(&mut self.waiting);
-        Ok(take(&mut self.running))
+        finished.append(&mut self.waiting);
+        Ok(finished)
     }
 }

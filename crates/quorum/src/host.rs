@@ -292,9 +292,12 @@ impl<D: Disk, R: Random, S: StateMachine> Host<D, R, S> {
                 self.outputs.push(Output::Reply(request, reply, bytes));
             }
             ReplicaEffect::Append(batch) => {
-                // Of two syncs of one file that overlap, only one would report an error.
+                // Of two syncs of one file that overlap, only one would report an error. The append
+                // syncs the records of the flushes that wait, and more syncs here could cost a slow
+                // leader its office.
                 if self.disk.is_segment_full() {
-                    self.finish_flushes(clock)?;
+                    let flushed = self.flushes.finish_running(&mut self.disk)?;
+                    self.report_flushes(flushed, clock);
                 }
                 let mut bytes = Vec::new();
                 encode_log_batch(&batch, clock.timestamp(), &mut bytes)?;
@@ -361,7 +364,12 @@ impl<D: Disk, R: Random, S: StateMachine> Host<D, R, S> {
         }
         let Some(read) = reply.snapshot_to_read() else { return Ok(Bytes::new()) };
         let position = read.position.try_into().map_err(io::Error::other)?;
-        Ok(self.disk.snapshot(read.snapshot)?.read_at(position, read.length.min(1 << 20))?.into())
+        let length = read.length.min(1 << 20);
+        let bytes = self.disk.snapshot(read.snapshot)?.read_at(position, length)?;
+        if bytes.len() < length {
+            return Err(io::Error::other(format!("the snapshot {} is cut short", read.snapshot)));
+        }
+        Ok(bytes.into())
     }
 
     fn fail_commands_from(&mut self, offset: i64) {

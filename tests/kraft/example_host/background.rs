@@ -63,6 +63,24 @@ fn a_leader_does_not_count_itself_before_its_flush() -> Result<()> {
     Ok(())
 }
 
+/// Each further sync would add to the time in which the leader responds to no fetch.
+#[test]
+fn a_new_segment_waits_only_for_the_flush_that_runs() -> Result<()> {
+    let (mut quorum, leader) = elected(SETTINGS)?;
+    let disk = quorum.nodes[&leader].disk.clone();
+    let before = disk.synced_end_offset()?;
+    slow_down_flushes(&mut quorum, leader, u32::MAX - 1)?;
+    disk.0.borrow_mut().segment_records = before + 2;
+    for name in 0..3 {
+        create(&mut quorum, leader, name);
+        quorum.advance(100)?;
+    }
+    assert_eq!(disk.synced_end_offset()?, before + 1);
+    quorum.advance(2_000)?;
+    assert_eq!(disk.synced_end_offset()?, before + 3);
+    Ok(())
+}
+
 #[test]
 fn no_sync_follows_a_flush_that_has_failed() -> Result<()> {
     let (mut quorum, leader) = elected(SETTINGS)?;

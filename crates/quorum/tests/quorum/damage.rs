@@ -75,5 +75,18 @@ fn a_node_that_gets_a_batch_with_a_damaged_length_names_the_peer_and_goes_on() -
 
 #[test]
 fn a_leader_that_cannot_read_its_log_for_a_peer_warns_and_goes_on() -> Result {
-    join_with_damage("log", |bytes| bytes.truncate(100), |_| "the disk cannot be read".into())
+    join_with_damage(
+        "log",
+        |bytes| bytes.truncate(100),
+        |_| "cannot be read: failed to fill".into(),
+    )
+}
+
+#[test]
+fn a_leader_whose_snapshot_is_cut_short_warns_and_goes_on() -> Result {
+    join_with_damage(
+        "checkpoint",
+        |bytes| bytes.truncate(100),
+        |_| "cannot be read: the snapshot".into(),
+    )
 }
