@@ -8,6 +8,7 @@ use super::machine::catch_panic;
 use super::pending::lock;
 use super::socket::{Limit, Socket};
 use bytes::Bytes;
+use std::io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::panic::AssertUnwindSafe;
@@ -55,14 +56,20 @@ struct Guarded {
     /// Strangers at the port must not hide that this node is refused.
     inbound_warning: Throttle,
     outbound_warning: Throttle,
+    /// Nor must a peer that restarts.
+    closed_warning: Throttle,
     panic_warning: Throttle,
 }
 
 impl Gate {
     pub(crate) fn new(guard: Box<dyn Guard>) -> Self {
-        let (inbound_warning, outbound_warning, panic_warning) = Default::default();
-        let guard = AssertUnwindSafe(guard);
-        Self(Some(Arc::new(Guarded { guard, inbound_warning, outbound_warning, panic_warning })))
+        Self(Some(Arc::new(Guarded {
+            guard: AssertUnwindSafe(guard),
+            inbound_warning: Throttle::default(),
+            outbound_warning: Throttle::default(),
+            closed_warning: Throttle::default(),
+            panic_warning: Throttle::default(),
+        })))
     }
 
     pub(crate) const fn is_guarded(&self) -> bool {
@@ -122,20 +129,28 @@ impl Handshake {
     /// Returns an `io::Error`, of which the callers log no second warning.
     fn fail(&self, error: BoxError) -> BoxError {
         let Self { guarded, peer, .. } = self;
-        // A probe of the port closes its connection at once.
-        let is_probe =
-            error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::UnexpectedEof);
+        let is_closed = matches!(
+            error.downcast_ref().map(io::Error::kind),
+            Some(UnexpectedEof | ConnectionReset | BrokenPipe)
+        );
         if self.is_outbound {
-            if guarded.outbound_warning.is_due() {
+            if is_closed && guarded.closed_warning.is_due() {
+                tracing::warn!(
+                    %peer,
+                    "a peer has closed a guarded connection before its first response. It is \
+                     starting or stopping, or else it refuses this node"
+                );
+            } else if !is_closed && guarded.outbound_warning.is_due() {
                 tracing::warn!(
                     %peer,
                     %error,
                     "a guarded connection to a peer has failed before its first response: either \
-                     side refuses the other, or that peer is starting, stopping or stuck"
+                     side refuses the other, or that peer is stuck"
                 );
             }
             thread::sleep(REFUSAL_PAUSE);
-        } else if !is_probe && guarded.inbound_warning.is_due() {
+        // A probe of the port closes its connection at once, and so can a peer that stops.
+        } else if !is_closed && guarded.inbound_warning.is_due() {
             tracing::warn!(
                 %peer,
                 %error,
@@ -166,7 +181,12 @@ impl Frames {
             stream.read_exact(&mut length)?;
             let length = u32::from_be_bytes(length);
             if length > max_length {
-                return Err(format!("a frame of {length} bytes is larger than {max_length}").into());
+                // An alert or a handshake of TLS, whose second byte is 3.
+                let is_tls = matches!(length >> 16, 0x1503 | 0x1603);
+                let hint = if is_tls { ": the peer uses TLS, and this side does not" } else { "" };
+                return Err(
+                    format!("a frame of {length} bytes is larger than {max_length}{hint}").into()
+                );
             }
             let mut frame = vec![0; length.try_into()?];
             stream.read_exact(&mut frame)?;

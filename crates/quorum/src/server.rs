@@ -104,8 +104,8 @@ pub(crate) struct Server<D, S> {
     /// The commands that await an [`Output::Outcome`], by the first of their consecutive ids.
     commands: BTreeMap<u64, Commands>,
     idle_connections: HashMap<Address, Box<Connection>>,
-    /// How long the next outbound request waits before it is sent.
-    pause: Duration,
+    /// The last peer that has sent invalid bytes. The next request to it waits before it is sent.
+    paused_peer: Option<Address>,
     /// When to warn, unless this node leads or fetches from a leader by then.
     leader_deadline: Instant,
     following: Option<Following>,
@@ -139,7 +139,7 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
             requests: HashMap::new(),
             commands: BTreeMap::new(),
             idle_connections: HashMap::new(),
-            pause: Duration::ZERO,
+            paused_peer: None,
             leader_deadline: Instant::now() + WARNING_INTERVAL,
             following: None,
             fetched_at: Instant::now(),
@@ -426,13 +426,13 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         Ok(response)
     }
 
-    fn log_failure(&mut self, Address { host, port }: &Address, error: &BoxError) {
+    fn log_failure(&mut self, peer @ Address { host, port }: &Address, error: &BoxError) {
         // Peers come and go, and the replica logs what follows from that.
         if error.is::<io::Error>() {
             return tracing::debug!(%error, "connection closed");
         }
         // The same request would get the same bytes, of which there can be many.
-        self.pause = self.peers.timeout / 4;
+        self.paused_peer = Some(peer.clone());
         if self.warnings.invalid_response.is_due() {
             tracing::warn!(
                 peer = format!("{host}:{port}"),
@@ -500,7 +500,8 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         let to = Address { host: to.host, port: to.port };
         let idle = self.idle_connections.remove(&to);
         let peers = Arc::clone(&self.peers);
-        let pause = take(&mut self.pause);
+        let is_paused = self.paused_peer.take_if(|peer| *peer == to).is_some();
+        let pause = if is_paused { peers.timeout / 4 } else { Duration::ZERO };
         let started = self.workers.run(move || {
             thread::sleep(pause);
             let result = peers.call(&to, &request, idle);

@@ -107,7 +107,7 @@ fn a_refused_node_backs_off_and_both_sides_warn_rarely() -> Result {
     wait_until("the node has tried nine times", || fault.count.load(Ordering::SeqCst) >= 9);
     assert!(began_at.elapsed() >= 8 * Duration::from_millis(250), "{:?}", began_at.elapsed());
     warnings.await_rare(&[WARNING, &fault.text]);
-    warnings.await_rare(&[WARNING, &cluster.addresses[0]]);
+    warnings.await_rare(&["closed a guarded connection", &cluster.addresses[0]]);
     assert_eq!(refused.status().end_offset, 0);
 
     fault.is_on.store(false, Ordering::SeqCst);
@@ -229,4 +229,14 @@ fn a_guard_that_panics_costs_only_that_connection() -> Result {
         ("drop", 1),
     ];
     in_parallel(cases, panic_in).map(drop)
+}
+
+#[test]
+fn a_node_without_a_guard_says_that_its_peer_uses_tls() -> Result {
+    let warnings = Warnings::from_now();
+    let cluster = Cluster::new(1, 1)?;
+    let (node, _) = cluster.start(0)?;
+    connect(&cluster.addresses[0])?.write_all(&[0x16, 3, 1, 7])?;
+    wait_until("the node warns", || warnings.count(&["369295623 bytes", "the peer uses TLS"]) > 0);
+    shut_down(&[node])
 }
