@@ -324,7 +324,13 @@ BUGS = [
         "self.replica.log().end_offset()",
         "self.replica.flushed(",
     ),
-    swap("quorum: a flush is reported before it has finished", QUORUM + "flush.rs", "disk.poll_flush()?", "true"),
+    swap(
+        "quorum: a flush is reported before it has finished",
+        QUORUM + "flush.rs",
+        "Vec::new()",
+        "take(&mut self.running)",
+        "return self.finish_running(disk); } Ok(",
+    ),
     swap(
         "quorum: a shared flush covers only the first that waits",
         QUORUM + "flush.rs",
