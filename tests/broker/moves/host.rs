@@ -38,7 +38,11 @@ impl Broker {
             id,
             random: SeededRandom::new(world.pick(0..usize::MAX) as u64),
             assignment: Assignment::new(),
-            logs: OwnedLogs { storage: Storage::new(Rc::clone(&world), id), logs: BTreeMap::new() },
+            logs: OwnedLogs {
+                storage: Storage::new(Rc::clone(&world), id),
+                logs: BTreeMap::new(),
+                loads: 0,
+            },
             shards: BTreeMap::new(),
             outbox: Vec::new(),
             world,
@@ -90,20 +94,30 @@ impl Broker {
     }
 
     /// Starts any call but an `Admission`. Its reply goes to `caller`, now or in a later poll.
-    pub(super) fn start(&mut self, call: Call, caller: Caller) {
-        if let Some(partition) = self.partition_of(&call) {
-            self.logs.check_claim(&partition);
+    /// `loads` is the value of `OwnedLogs::loads` when this broker began to serve the call's request.
+    pub(super) fn start(&mut self, call: Call, caller: Caller, loads: u64) {
+        if let Some(partition) = partition_of(&call) {
+            if self.logs.is_loaded_since(&partition, loads) {
+                let code = match call {
+                    Call::Group(_) | Call::Transaction(_) => ErrorCode::NotCoordinator,
+                    _ => ErrorCode::NotLeaderOrFollower,
+                };
+                return caller.send(code.into()).unwrap();
+            }
+            if !matches!(call, Call::Append(_)) || !self.world.has(Mistake::NoCheckBeforeProduce) {
+                self.logs.check_claim(&partition);
+            }
         }
         let now = self.world.time();
-        let leads = |index: u32| self.shards.contains_key(&index.cast_signed());
+        let has_shards = |index: u32| self.shards.contains_key(&index.cast_signed());
         let reply = match call {
-            Call::Group(call) if leads(call.partition()) => {
+            Call::Group(call) if has_shards(call.partition()) => {
                 self.with_shards(call.partition().cast_signed(), |shards, logs, env| {
                     shards.start_group_call(call, caller, logs, env);
                 });
                 return;
             }
-            Call::Transaction(call) if leads(call.partition()) => {
+            Call::Transaction(call) if has_shards(call.partition()) => {
                 self.with_shards(call.partition().cast_signed(), |shards, logs, env| {
                     shards.start_transaction_call(call, caller, logs, env);
                 });
@@ -129,19 +143,6 @@ impl Broker {
             other => panic!("{other:?}"),
         };
         caller.send(reply).unwrap();
-    }
-
-    fn partition_of(&self, call: &Call) -> Option<TopicPartition> {
-        let internal = |topic, index: u32| TopicPartition::new(topic, index.cast_signed());
-        match call {
-            Call::Group(call) => Some(internal(GroupShard::TOPIC, call.partition())),
-            Call::Transaction(call) => Some(internal(TransactionShard::TOPIC, call.partition())),
-            Call::Append(_) if self.world.has(Mistake::NoCheckBeforeProduce) => None,
-            Call::Append(call) => Some(call.partition().clone()),
-            Call::ListOffsets(call) => Some(call.partition().clone()),
-            Call::Marker { partition, .. } => Some(partition.clone()),
-            _ => None,
-        }
     }
 
     /// Handles the deadlines that are due, and polls all shards.
@@ -178,5 +179,17 @@ impl Broker {
         let env =
             &mut GroupEnv { now: world.now(), time: world.time(), image: &world.image, random };
         Some(call(self.shards.get_mut(&index)?, &mut self.logs, env))
+    }
+}
+
+fn partition_of(call: &Call) -> Option<TopicPartition> {
+    let internal = |topic, index: u32| TopicPartition::new(topic, index.cast_signed());
+    match call {
+        Call::Group(call) => Some(internal(GroupShard::TOPIC, call.partition())),
+        Call::Transaction(call) => Some(internal(TransactionShard::TOPIC, call.partition())),
+        Call::Append(call) => Some(call.partition().clone()),
+        Call::ListOffsets(call) => Some(call.partition().clone()),
+        Call::Marker { partition, .. } => Some(partition.clone()),
+        _ => None,
     }
 }

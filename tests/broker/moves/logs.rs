@@ -18,11 +18,15 @@ pub(super) struct Log {
     pub(super) batches: BTreeMap<i64, Bytes>,
     /// The epoch of the claim, which names the file that this broker writes.
     epoch: i32,
+    /// The value of `OwnedLogs::loads` before this log was loaded.
+    earlier_loads: u64,
 }
 
 pub(super) struct OwnedLogs {
     pub(super) storage: Storage,
     pub(super) logs: BTreeMap<TopicPartition, Log>,
+    /// How many logs this process has loaded.
+    pub(super) loads: u64,
 }
 
 /// The batches before the first one that is torn.
@@ -73,7 +77,9 @@ impl OwnedLogs {
         }
         state.advance_high_watermark(state.end_offset());
         state.set_leader_epoch(Some(LEADER_EPOCH));
-        self.logs.insert(partition.clone(), Log { state, batches, epoch });
+        self.logs
+            .insert(partition.clone(), Log { state, batches, epoch, earlier_loads: self.loads });
+        self.loads += 1;
         Some(epoch)
     }
 
@@ -96,9 +102,9 @@ impl OwnedLogs {
         Some(shard)
     }
 
-    /// The epoch of this broker's claim, which differs after each load.
-    pub(super) fn epoch(&self, partition: &TopicPartition) -> Option<i32> {
-        self.logs.get(partition).map(|log| log.epoch)
+    /// Whether the partition's log was loaded after `self.loads` had the value `loads`.
+    pub(super) fn is_loaded_since(&self, partition: &TopicPartition, loads: u64) -> bool {
+        self.logs.get(partition).is_some_and(|log| log.earlier_loads >= loads)
     }
 
     pub(super) fn check_claim(&mut self, partition: &TopicPartition) {
@@ -116,7 +122,7 @@ impl Logs for OwnedLogs {
         partition: &TopicPartition,
         call: impl FnOnce(&mut PartitionLog, Store<'_>) -> T,
     ) -> Option<T> {
-        let Log { state, batches, epoch } = self.logs.get_mut(partition)?;
+        let Log { state, batches, epoch, .. } = self.logs.get_mut(partition)?;
         let end_offset = state.end_offset();
         let result = call(state, &mut |batch| {
             let bytes = batch.parts().concat();

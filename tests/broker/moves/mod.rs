@@ -45,8 +45,8 @@ enum Mistake {
     NoCheckBeforeProduce,
     /// Step 6.
     DropsShards,
-    /// Step 6: a verification outlasts the log that has begun it.
-    KeepsVerifications,
+    /// Step 6: a request goes on in a log that was loaded after it began.
+    UsesLaterLog,
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn a_host_whose_leaders_move_needs_each_step() {
         Mistake::NoCheckBeforeCall,
         Mistake::NoCheckBeforeProduce,
         Mistake::DropsShards,
-        Mistake::KeepsVerifications,
+        Mistake::UsesLaterLog,
     ] {
         let fails = |seed| panic::catch_unwind(|| world::run(seed, Some(mistake))).is_err();
         assert!(exact_seeds(2_000).any(fails), "{mistake:?}");

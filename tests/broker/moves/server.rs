@@ -72,8 +72,9 @@ impl Server {
     }
 
     async fn exchange<R>(&self, mut exchange: Exchange<R>, context: &Context<'_>) -> R {
+        let loads = self.loads();
         while let Some((id, call)) = exchange.next_call() {
-            exchange.complete(id, self.run(call).await);
+            exchange.complete(id, self.run(call, loads).await);
         }
         exchange.into_response(context)
     }
@@ -82,8 +83,9 @@ impl Server {
         // Each request has a connection of its own.
         let mut order = ProduceOrder::default();
         let mut exchange = order.begin(request, context, self.world.time());
+        let loads = self.loads();
         while let Some((id, call)) = exchange.next_call() {
-            exchange.complete(id, self.run(call).await);
+            exchange.complete(id, self.run(call, loads).await);
         }
         order.end(&mut exchange, self.world.time());
         match exchange.into_response(context, 0) {
@@ -111,24 +113,26 @@ impl Server {
         fetch.finish(context, sessions, &mut SeededRandom::new(0), 0, now).into_response()
     }
 
-    async fn run(&self, call: Call) -> Reply {
+    fn loads(&self) -> u64 {
+        let loads = self.broker.borrow().logs.loads;
+        if self.world.has(Mistake::UsesLaterLog) { u64::MAX } else { loads }
+    }
+
+    async fn run(&self, call: Call, loads: u64) -> Reply {
         if let Call::Admission(call) = call {
-            return self.verify(call).await;
+            let partition = call.admissions().next().unwrap().partition().clone();
+            let reply = self.verify(call).await;
+            self.world.wait_for_lock(&partition).await;
+            return reply;
         }
         let (caller, reply) = mpsc::channel();
-        self.broker.borrow_mut().start(call, caller);
+        self.broker.borrow_mut().start(call, caller, loads);
         self.broker.borrow_mut().poll_all();
         let reply = receive(reply, || false).await;
         reply.unwrap_or_else(|| panic!("broker {} has dropped a call without a reply", self.id))
     }
 
     async fn verify(&self, call: AdmissionCall) -> Reply {
-        let epochs = || -> Vec<_> {
-            let logs = &self.broker.borrow().logs;
-            let epochs = call.admissions().map(|it| logs.epoch(it.partition()));
-            epochs.filter(|_| !self.world.has(Mistake::KeepsVerifications)).collect()
-        };
-        let epochs_before = epochs();
         self.world.sleep(call.backoff_ms().into()).await;
         let index = call.local_call().partition().cast_signed();
         let partition = TopicPartition::new(TransactionShard::TOPIC, index);
@@ -139,8 +143,6 @@ impl Server {
             Some(ResponseKind::AddPartitionsToTxn(response)) => Some(response),
             _ => None,
         };
-        // A log that was loaded meanwhile would respond with `INVALID_TXN_STATE`, which is fatal.
-        let response = response.filter(|_| epochs() == epochs_before);
         call.finish_remote(batch.outcomes(response.as_ref()).map(|((), outcome)| outcome))
     }
 

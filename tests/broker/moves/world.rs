@@ -213,6 +213,16 @@ impl World {
         }
     }
 
+    /// With threads, a request waits for the lock between two of its calls. Its partition may move away
+    /// and back meanwhile, which leaves only a higher version.
+    pub(super) async fn wait_for_lock(&self, partition: &TopicPartition) {
+        if self.has_faults() && self.one_in(20) {
+            let key = assignment_key(partition);
+            Rc::make_mut(&mut self.assignment.borrow_mut()).get_mut(&key).unwrap().version += 2;
+            self.sleep(self.pick(0..200) as i64).await;
+        }
+    }
+
     fn node(&self, broker: i32) -> &Node {
         &self.nodes[broker as usize]
     }
