@@ -1,4 +1,4 @@
-"""Bugs in the storage of the two programs, of the quorum and of `wire::standalone`. Edits with the same name are one bug."""
+"""Bugs in the storage of the two programs, the quorum and `wire::standalone`. Edits with the same name are one bug."""
 
 from typing import NamedTuple
 
