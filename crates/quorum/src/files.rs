@@ -111,8 +111,7 @@ impl FileDisk {
                 disk.segments
                     .insert(base_offset, Segment { file: file.into(), batches: Vec::new() });
             } else if let Some(id) = parse_snapshot_name(&name) {
-                let file = disk.open_file(&name, File::options().read(true))?;
-                disk.snapshots.insert(id, (file.size()?, Arc::new(file)));
+                disk.open_snapshot(id, &name)?;
             }
         }
         disk.index_log()?;
@@ -177,8 +176,16 @@ impl FileDisk {
         opened.map_err(|error| failed(format_args!("{} cannot be opened", path.display()), &error))
     }
 
+    /// Only a download is read before it is renamed.
     fn create_file(&self, name: &str) -> io::Result<File> {
-        self.open_file(name, File::options().read(true).write(true).create(true).truncate(true))
+        let mut options = File::options();
+        self.open_file(name, options.read(name == DOWNLOAD).write(true).create(true).truncate(true))
+    }
+
+    fn open_snapshot(&mut self, id: OffsetAndEpoch, name: &str) -> io::Result<()> {
+        let file = self.open_file(name, File::options().read(true))?;
+        self.snapshots.insert(id, (file.size()?, Arc::new(file)));
+        Ok(())
     }
 
     fn synced_end_offset_file(&mut self) -> io::Result<Arc<File>> {
@@ -392,9 +399,11 @@ impl Disk for FileDisk {
         draft: Draft,
         file: Arc<dyn SnapshotFile>,
     ) -> io::Result<()> {
-        self.sync_and_rename(&*file, draft_name(draft), &snapshot_name(id))?;
-        self.snapshots.insert(id, (file.size()?, file));
-        Ok(())
+        let name = snapshot_name(id);
+        self.sync_and_rename(&*file, draft_name(draft), &name)?;
+        // Its descriptor may be the only one that is left.
+        drop(file);
+        self.open_snapshot(id, &name)
     }
 
     fn delete_download(&mut self) -> io::Result<()> {
