@@ -334,13 +334,14 @@ fn each_published_package_has_the_licence() {
 }
 
 /// The most words that the Markdown may have, as `wc -w` counts them.
-const WORDS_MAX: usize = 59_000;
+const WORDS_MAX: usize = 57_000;
 
-/// The formats of the vectors and the table of edge cases are only looked up, and do not count.
+/// The formats of the vectors, the table of edge cases and the changelog are only looked up, and do not count.
 #[test]
 fn the_manual_stays_within_its_cap_on_words() {
     let is_counted = |path: &Path| {
-        !path.starts_with("tests/golden") && path != Path::new("docs/deviations-edge-cases.md")
+        let omitted = ["tests/golden", "docs/deviations-edge-cases.md", "CHANGELOG.md"];
+        !omitted.iter().any(|it| path.starts_with(it))
     };
     let counted = pages().into_iter().filter(|(path, _)| is_counted(path));
     let words: usize = counted.map(|(_, page)| page.split_whitespace().count()).sum();
