@@ -266,14 +266,31 @@ impl GroupShard {
     }
 
     /// Compares the groups with `stored`: the group id and topology epoch of each description that
-    /// the plugin now holds for this shard. They differ if the plugin has lost data, or if a
-    /// coordinator without the plugin has deleted groups. Call it after the load, once no call of a
-    /// previous coordinator can take effect, then poll the shard. O(n log n) in the groups and
-    /// descriptions.
+    /// the plugin now holds for this shard. The call is optional. It is for a plugin that has lost
+    /// or restored data, and for groups that a coordinator without the plugin has deleted. Poll the
+    /// shard afterwards. O(n log n) in the groups and descriptions.
     ///
     /// A heartbeat response requests each missing description again. Returns the ids of the
-    /// descriptions that no group has: delete them before the plugin executes a later call. Returns
-    /// `None`, in O(1), while the shard is loading and after it is closed.
+    /// descriptions that no group has, which the host deletes. Returns `None`, in O(1), while the
+    /// shard is loading and after it is closed.
+    ///
+    /// # With fencing tokens
+    /// Call it at any time after the load. Delete each returned description with
+    /// `Token::new(leader_epoch - 1, u64::MAX)`, and keep that token as after any other deletion. It
+    /// lies between the calls of all former coordinators and those of this shard. The token
+    /// `(leader_epoch, 0)` is that of the shard's first call, so it could delete a new description.
+    ///
+    /// - That token's epoch can be -1. If a signed column has the number, store `i64::MAX`.
+    /// - A former coordinator's late call can still store a description that no group has. Only a
+    ///   later call of this method finds it.
+    /// - If restored data has a token of this leader epoch, that token fences the deletion. A call
+    ///   in a later leader epoch deletes the description.
+    ///
+    /// # Without fencing tokens
+    /// With [`Fencing::Lifetime`](crate::topology::Fencing::Lifetime), call it only once no call of a
+    /// former coordinator can take effect. Delete the returned descriptions before the plugin
+    /// executes a later call. These rules also hold for an
+    /// [`InMemoryPlugin`](crate::topology::InMemoryPlugin), which takes no token without a call.
     #[must_use = "nothing else deletes these descriptions"]
     pub fn reconcile_descriptions<'a>(
         &mut self,

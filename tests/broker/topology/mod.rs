@@ -6,6 +6,7 @@
 //! and in each longer prefix, and that the plugin is called only after the barrier is committed.
 
 mod host;
+mod reconciliation;
 
 use core::num::NonZeroU32;
 use kafka_coordination::broker::PluginCall;
