@@ -64,6 +64,7 @@ pub struct TopologyManager {
     pub(super) host_calls: CallCheck<Call>,
     pub(super) barrier_warning: WarningInterval,
     pub(super) deletion_timeout_warning: WarningInterval,
+    pub(super) deletion_failure_warning: WarningInterval,
     pub(super) failed_writes: FailedWrites,
 }
 
@@ -114,6 +115,7 @@ impl TopologyManager {
             host_calls: CallCheck::default(),
             barrier_warning: WarningInterval::default(),
             deletion_timeout_warning: WarningInterval::default(),
+            deletion_failure_warning: WarningInterval::default(),
             failed_writes: FailedWrites::default(),
             config,
         }

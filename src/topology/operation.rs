@@ -498,6 +498,8 @@ impl TopologyManager {
     /// Reports the result of a [`DeleteCall`]. It is ignored if the call has timed out, or belongs
     /// to another manager. O(log n), where n is the number of operations and calls in progress; for
     /// the last call of an operation also O(groups log groups).
+    ///
+    /// A failure is logged as a warning with the plugin's message, at most once in ten seconds.
     pub fn delete_ended(
         &mut self,
         call: &DeleteCall,
@@ -510,6 +512,10 @@ impl TopologyManager {
         let waiting = self.waiting_operation(call.token());
         if waiting.is_some_and(|(operation, index)| operation.awaits_delete(call.group_id(), index))
         {
+            // No client gets the plugin's message, and during a cleanup none gets an error.
+            if !ending.is_done() && self.deletion_failure_warning.is_due(now) {
+                warn!(group = &**call.group_id(), ?ending, "topology description not deleted");
+            }
             self.on_call_result(call.token(), ending, groups, random, now);
         }
     }

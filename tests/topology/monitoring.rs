@@ -92,6 +92,41 @@ fn deletions_that_time_out_are_counted_in_one_warning_in_ten_seconds() {
     }
 }
 
+#[test]
+fn failed_deletions_are_logged_with_the_plugins_message_once_in_ten_seconds() {
+    let mut manager = manager(Fencing::Tokens, Some(1));
+    let groups = UniformGroups(SingleGroup::new(-2, Life::Empty).0.unwrap());
+    let disk = || Ending::Failed(Some("disk\nfull".into()));
+    let failed =
+        |ending| format!("WARN topology description not deleted group=\"g\" ending={ending}");
+    let timed_out = "WARN the topology description plugin has not answered deletions in time, so \
+                     their groups cannot expire or be deleted: check the plugin and its storage count=1";
+    for (ms, is_late, ending, warning) in [
+        (0, false, Ending::Done, None),
+        (1, false, disk(), Some(failed(r#"Failed(Some("disk\nfull"))"#))),
+        (10_000, false, disk(), None),
+        (10_001, false, Ending::NotCalled, Some(failed("NotCalled"))),
+        (30_000, true, disk(), Some(timed_out.to_owned())),
+        // A timeout hides no message of the plugin.
+        (30_001, false, Ending::Refused(None), Some(failed("Refused(None)"))),
+    ] {
+        let (now, random) = (at_ms(ms), &mut ZeroRandom);
+        let operation = manager.delete_groups(["g"], &groups, now);
+        while manager.poll_effect().is_some() {}
+        manager.written(operation, Ok(()), &groups, random, now);
+        let Some(TopologyEffect::Delete(call)) = manager.poll_effect() else { panic!("{ms}") };
+        let mut logged = crate::events::events(|| {
+            if is_late {
+                manager.handle_timeout(&groups, random, at_ms(ms + 1));
+            }
+            manager.delete_ended(&call, ending, &groups, random, now);
+        });
+        logged.retain(|event| event.starts_with("WARN"));
+        assert_eq!(logged, warning.as_slice(), "{ms}");
+        assert_eq!(warnings_of_failed_write(&mut manager, groups, usize::MAX, ms), [""; 0]);
+    }
+}
+
 /// Executes the effects. The plugin succeeds, and so does each write of an operation but the one
 /// with the index `failing`. Returns the warnings.
 fn warnings_of_failed_write(
