@@ -225,6 +225,10 @@ impl GroupShard {
     }
 
     /// Reports the result of a [`PluginCall::Delete`]. A call that has timed out is ignored.
+    ///
+    /// If the call fails or times out, its `DeleteGroups` gets `GROUP_DELETION_FAILED`. Until then,
+    /// another `DeleteGroups` of the group gets `COORDINATOR_LOAD_IN_PROGRESS`. So while a call
+    /// hangs, Java's `Admin` retries until its own timeout.
     pub fn delete_ended(&mut self, call: &DeleteCall, ending: Ending, env: &mut GroupEnv<'_>) {
         let groups = &self.coordinator;
         self.topology_driver.manager.delete_ended(call, ending, &groups, env.random, env.now);
@@ -508,7 +512,7 @@ impl TopologyDriver {
                 let mut retried = second_attempt.drain(..).peekable();
                 for (group_id, result) in &mut first_attempt {
                     if let Some((_, retry_result)) = retried.next_if(|(id, _)| id == group_id) {
-                        *result = retry_result;
+                        *result = retry_result.map_err(second_attempt_error);
                     }
                 }
                 return Some(GroupResponse::DeleteGroups(first_attempt));
@@ -574,6 +578,19 @@ impl TopologyDriver {
 /// Whether a group was not deleted because its topology description may be stored.
 fn is_blocked_by_description((_, result): &(Box<str>, Result<(), DeleteGroupError>)) -> bool {
     *result == Err(DeleteGroupError::DescriptionStored)
+}
+
+/// The error of a group in the second attempt of a `DeleteGroups`. That attempt has only groups for
+/// which no plugin call of the request has failed.
+const fn second_attempt_error(error: DeleteGroupError) -> DeleteGroupError {
+    match error {
+        // Another operation is in progress, the fencing delay lasts, or a write has failed. All of
+        // these pass, and clients do not retry after `GROUP_DELETION_FAILED`.
+        DeleteGroupError::DescriptionStored => {
+            DeleteGroupError::Coordinator { code: ErrorCode::CoordinatorLoadInProgress }
+        }
+        error => error,
+    }
 }
 
 /// Validates the node types of a description. As Kafka does, it drops duplicate names, and the

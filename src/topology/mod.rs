@@ -290,6 +290,11 @@
 //! its description. Plugin calls are fenced by [tokens](Token) or by a time limit ([`Fencing`]).
 //! Kafka does none of this, and can lose descriptions, or leave them in the plugin forever.
 //!
+//! The host chooses the error of a second `DeleteGroups`, for which
+//! [`may_remove`](TopologyManager::may_remove) is false. Clients do not retry after
+//! `GROUP_DELETION_FAILED`, so [`GroupShard`](crate::broker::GroupShard) responds with
+//! `COORDINATOR_LOAD_IN_PROGRESS`.
+//!
 //! For hosts that run the operations themselves, Kafka's logic is available as functions: [`mark`],
 //! [`after_set`], [`after_refusal`], [`after_delete`], [`Heartbeat::wanted`],
 //! [`Described::decide`], [`PushRequest::validate`], [`Ending::of_set`], [`settle`] and

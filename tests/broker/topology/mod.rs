@@ -287,6 +287,54 @@ fn a_group_is_not_deleted_if_the_plugin_fails_to_delete_its_description() {
 }
 
 #[test]
+fn a_second_deletion_gets_an_error_that_clients_retry_until_the_first_call_has_ended() {
+    for (ending, first_code, last_code) in [
+        (Some(Ending::Done), ErrorCode::None, ErrorCode::GroupIdNotFound),
+        (Some(Ending::Failed(None)), ErrorCode::GroupDeletionFailed, ErrorCode::None),
+        // The call times out.
+        (None, ErrorCode::GroupDeletionFailed, ErrorCode::None),
+    ] {
+        let mut host = empty_group();
+        let first = host.delete(&[GROUP]);
+        while host.commit_next_batch() {}
+        let slow_call = host.calls.pop_front().unwrap();
+        for _ in 0..3 {
+            let retry = host.delete(&[GROUP]);
+            assert_eq!(error_code(&mut host, retry), ErrorCode::CoordinatorLoadInProgress);
+        }
+        match ending {
+            Some(Ending::Done) => host.calls.push_back(slow_call),
+            Some(failure) => {
+                host.calls.push_back(slow_call);
+                host.fail_next_call(failure);
+            }
+            None => {
+                // A pending offset keeps the cleanup from deleting the group first.
+                host.stage_offset(PRODUCER_IDS[0]);
+                host.run_until_idle();
+                host.advance_clock(CLEANUP_MS);
+                host.end_transaction(PRODUCER_IDS[0], false);
+            }
+        }
+        assert_eq!(error_code(&mut host, first), first_code);
+        let last = host.delete(&[GROUP]);
+        assert_eq!((error_code(&mut host, last), host.stored_epochs()), (last_code, vec![None]));
+    }
+}
+
+#[test]
+fn a_retried_deletion_whose_own_call_fails_is_not_retried_again() {
+    let mut host = empty_group();
+    for _ in 0..2 {
+        let deletion = host.delete(&[GROUP, GROUP]);
+        while host.commit_next_batch() {}
+        host.fail_next_call(Ending::Failed(None));
+        let expected = [(GROUP.into(), Err(DeleteGroupError::DescriptionStored))];
+        assert_eq!(host.response(deletion), GroupResponse::DeleteGroups(expected.into()));
+    }
+}
+
+#[test]
 fn a_barrier_that_is_not_written_fails_only_its_own_group() {
     let mut host = empty_group();
     host.replica.disk.fails_writes = true;
