@@ -5,6 +5,7 @@ use crate::client::{
     text,
 };
 use crate::coordinator_client::{OFFSET_FETCH, consumer_join, offset_fetch};
+use crate::events::warnings;
 use crate::host::{Host, config};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::dispatch::{IdMatcher, Operation, Resource};
@@ -193,6 +194,20 @@ fn a_regex_needs_a_compiler_that_accepts_it() {
         let codes =
             [host.request(1, subscribe(regex)).error_code, host.request(2, list).error_code];
         assert_eq!(codes.map(error), [ErrorCode::InvalidRegularExpression; 2]);
+    }
+}
+
+#[test]
+fn only_the_first_regex_that_lacks_a_compiler_logs_a_warning() {
+    for (has_compiler, first) in [(false, 1), (true, 0)] {
+        let mut host = if has_compiler { with_regexes() } else { Host::new(config()) };
+        // librdkafka sends the empty regex with a subscription by name.
+        let counts = ["", "(", "("].map(|regex| {
+            let (_, logged) = warnings(|| host.request(1, subscribe(regex)));
+            assert!(logged.iter().all(|it| it.contains("with_regex_compiler")), "{logged:?}");
+            logged.len()
+        });
+        assert_eq!(counts, [0, first, 0]);
     }
 }
 

@@ -7,6 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 use core::ops::RangeInclusive;
+use core::sync::atomic::{AtomicBool, Ordering};
 use kafka_protocol::messages::ApiKey;
 
 use super::BrokerError;
@@ -41,7 +42,7 @@ pub struct BrokerConfig {
     /// The defaults of topic configs, by their names for a topic, such as `retention.ms`. They also apply
     /// to existing topics. Other configs have Kafka's defaults, but `retention.ms` is -1.
     pub topic_defaults: BTreeMap<String, String>,
-    regex_compiler: Option<RegexCompiler>,
+    regex_compiler: RegexCompiler,
     /// The API keys and versions that the host serves, such as `(ApiKey::SaslHandshake as i16, 0..=1)`. None
     /// by default.
     ///
@@ -133,6 +134,22 @@ type CompileFn = dyn Fn(&str) -> Option<IdMatcher> + Send + Sync;
 #[derive(Clone)]
 struct RegexCompiler(Arc<CompileFn>);
 
+impl RegexCompiler {
+    /// Refuses each pattern. It warns only once, since clients can send any number of them.
+    fn missing() -> Self {
+        let has_warned = AtomicBool::new(false);
+        Self(Arc::new(move |_| {
+            if !has_warned.swap(true, Ordering::Relaxed) {
+                warn!(
+                    "a client's pattern is refused, since the broker has no engine for regular \
+                     expressions: set one with BrokerConfig::with_regex_compiler"
+                );
+            }
+            None
+        }))
+    }
+}
+
 impl fmt::Debug for RegexCompiler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("..")
@@ -149,7 +166,7 @@ impl BrokerConfig {
             default_partitions: 1,
             ignores_replication_factor: false,
             topic_defaults: BTreeMap::new(),
-            regex_compiler: None,
+            regex_compiler: RegexCompiler::missing(),
             host_apis: Vec::new(),
             requires_login: false,
             partitions_max: 100_000,
@@ -178,18 +195,18 @@ impl BrokerConfig {
     /// strings, or returns `None` if it is invalid or too large.
     ///
     /// By default, subscriptions and `ListTransactions` with a pattern get `INVALID_REGULAR_EXPRESSION`.
-    /// Classic consumers match their patterns themselves.
+    /// The first such refusal logs a warning. Classic consumers match their patterns themselves.
     #[must_use]
     pub fn with_regex_compiler(
         mut self,
         compile: impl Fn(&str) -> Option<IdMatcher> + Send + Sync + 'static,
     ) -> Self {
-        self.regex_compiler = Some(RegexCompiler(Arc::new(compile)));
+        self.regex_compiler = RegexCompiler(Arc::new(compile));
         self
     }
 
     pub(super) fn compile_regex(&self, regex: &str) -> Option<IdMatcher> {
-        self.regex_compiler.as_ref()?.0(regex)
+        self.regex_compiler.0(regex)
     }
 
     /// Checks all values, as [`Broker::new`](super::Broker::new) does.
