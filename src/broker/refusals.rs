@@ -77,6 +77,13 @@ impl PartitionLog {
         Err(sequence.held_back(code).into())
     }
 
+    /// When the hold ends, if a refusal of this log has just held a batch back with this error.
+    #[cfg(feature = "wire")]
+    pub(crate) fn held_until(&self, error: &LogError) -> Option<Timestamp> {
+        let LogError::Producer(error) = error else { return None };
+        self.producers.held_until(error)
+    }
+
     /// Remembers that a produced batch gets this error. Returns the error for the response.
     #[cold]
     pub(crate) fn refused(

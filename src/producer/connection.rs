@@ -1,18 +1,14 @@
 //! The first checks of a client's batch, and the order of the batches of one connection.
 
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
-use super::refusals::{BatchSequence, MAX_REFUSALS, Refusal};
+use super::refusals::BatchSequence;
 use crate::codec::{BatchHeader, RecordBatch, RecordBatchError};
 use crate::error_code::ErrorCode;
 use crate::events::{info, warn};
-use crate::sort::sort_by_key;
-use crate::time::Timestamp;
 
 /// What the host does about a batch that is not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -81,7 +77,7 @@ impl ProducerConnection {
         }
         let turn = Turn((header.producer_id >= 0).then(|| Arc::clone(&self.failures)));
         turn.check()?;
-        Ok(ClientBatch { bytes, header, turn })
+        Ok(ClientBatch { bytes, header, turn, keeps_place: false })
     }
 }
 
@@ -110,6 +106,8 @@ pub struct ClientBatch {
     pub(super) bytes: Bytes,
     header: BatchHeader,
     pub(super) turn: Turn,
+    /// Whether a busy partition has remembered it as refused, so that no later batch overtakes it.
+    pub(super) keeps_place: bool,
 }
 
 impl ClientBatch {
@@ -181,7 +179,7 @@ pub(super) struct Turn(Option<Arc<Failures>>);
 
 impl Turn {
     /// Identifies the connection, for as long as a turn of it exists.
-    fn address(&self) -> Option<usize> {
+    pub(super) fn address(&self) -> Option<usize> {
         self.0.as_ref().map(|it| Arc::as_ptr(it).addr())
     }
 
@@ -189,7 +187,7 @@ impl Turn {
         self.0.as_ref().is_some_and(|it| flag(it).load(Ordering::SeqCst))
     }
 
-    fn has_gap(&self) -> bool {
+    pub(super) fn has_gap(&self) -> bool {
         self.has(|it| &it.has_gap)
     }
 
@@ -208,6 +206,11 @@ impl Turn {
         Ok(())
     }
 
+    /// Moves the place out, so that dropping this value leaves no gap.
+    pub(super) const fn take(&mut self) -> Self {
+        Self(self.0.take())
+    }
+
     /// Lets later batches follow: this one is stored, or its client will not send it again.
     pub(super) fn end(mut self) {
         self.0 = None;
@@ -219,69 +222,5 @@ impl Drop for Turn {
         if let Some(failures) = &self.0 {
             failures.has_gap.store(true, Ordering::SeqCst);
         }
-    }
-}
-
-/// The last batch that a partition has refused for each producer of each connection, with any error.
-/// The producer state keeps only retriable refusals, and only until the log has their batch, which a
-/// truncation can take away again. If the partition is dropped, these turns leave their gaps.
-///
-/// `wire::dispatch::ProduceOrder` has the same rule, and keeps it in the connection, since it reads
-/// each batch's partition from the request. A `ProducerConnection` sees only a batch's bytes, and needs
-/// no `wire`, so here the partition keeps it. `tests/producer/guide/overtaking.rs` drives both.
-#[derive(Debug, Default)]
-pub(super) struct RefusedTurns {
-    /// By their address and their producer id.
-    turns: BTreeMap<(usize, i64), (Turn, Refusal)>,
-    /// The length at which closed connections are removed.
-    prune_at: usize,
-}
-
-impl RefusedTurns {
-    /// Amortised O(log turns), and O(turns of the connection) for a further producer.
-    pub(super) fn insert(&mut self, turn: Turn, refusal: Refusal) {
-        let Some(address) = turn.address() else { return };
-        if self.turns.len() >= self.prune_at {
-            self.turns.retain(|_, (turn, _)| !turn.has_gap());
-            self.prune_at = 2 * self.turns.len();
-        }
-        let key = (address, refusal.batch.producer_id);
-        if let Some((earlier, _)) = self.turns.insert(key, (turn, refusal)) {
-            earlier.end();
-        } else if self.turns.range((address, 0)..=(address, i64::MAX)).count() > MAX_REFUSALS {
-            // A client chooses its producer ids. The turn leaves a gap, which closes its connection.
-            self.turns.remove(&key);
-        }
-    }
-
-    /// The refusal of the producer's last batch on the connection of `turn`, if that was refused.
-    pub(super) fn previous(&self, turn: &Turn, producer_id: i64) -> Option<Refusal> {
-        self.turns.get(&(turn.address()?, producer_id)).map(|&(_, refusal)| refusal)
-    }
-
-    /// Forgets a producer's refusal once a further batch on that connection is in order. The refusal
-    /// would otherwise hold the producer back after retention has deleted its batches.
-    pub(super) fn remove(&mut self, next: &Turn, producer_id: i64) {
-        if let Some(address) = next.address()
-            && let Some((turn, _)) = self.turns.remove(&(address, producer_id))
-        {
-            turn.end();
-        }
-    }
-
-    /// Ends the turns whose clients have nothing in flight any more.
-    pub(super) fn expire(&mut self, now: Timestamp) {
-        self.turns.retain(|_, (turn, refusal)| {
-            turn.0.take_if(|_| refusal.has_ended(now));
-            turn.0.is_some()
-        });
-    }
-
-    /// The retriable refusals of the open connections, sorted so that no result depends on an address.
-    pub(super) fn refusals(&self) -> Vec<Refusal> {
-        let open = self.turns.values().filter(|(turn, it)| !turn.has_gap() && it.is_retried());
-        let mut refusals: Vec<_> = open.map(|&(_, refusal)| refusal).collect();
-        sort_by_key(&mut refusals, |it| (it.deadline, it.batch, it.code.code()));
-        refusals
     }
 }

@@ -300,6 +300,11 @@
 //! - with a `dispatch::ProduceOrder` of the feature `wire`, when the client retries a later batch
 //!   without it. Only a connection shows that, since a log also gets late copies of a batch.
 //!
+//! A connection can hold an unknown producer back for longer, since nothing else keeps that producer
+//! from leaving a gap. [`PartitionProducers`] does so until the client retries a batch, and likewise
+//! after a [missing partition](PartitionProducers::refuse_missing). A `ProduceOrder` closes the
+//! connection when the time has ended.
+//!
 //! A refused batch never comes again if it expires in the client, is purged, or is stored by another
 //! broker. Some versions of sarama before 1.62 retry their batches in any order. The earlier batch can
 //! then fail with `OUT_OF_ORDER_SEQUENCE_NUMBER`, as it does with Kafka.
@@ -547,6 +552,7 @@ mod mistakes;
 mod partition;
 mod recovery;
 mod refusals;
+mod refused_turns;
 mod replay;
 mod snapshot;
 mod stats;

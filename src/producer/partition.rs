@@ -10,10 +10,11 @@ use bytes::{Bytes, BytesMut};
 use super::append::Append;
 use super::batch::{Origin, ProducerBatch};
 use super::config::{ProducerConfig, ProducerConfigError};
-use super::connection::{BatchRejection, ClientBatch, RefusedTurns, Turn, error_or_unknown};
+use super::connection::{BatchRejection, ClientBatch, Turn, error_or_unknown};
 use super::entry::ProducerEntry;
 use super::load::{PartitionProducersError, ProducerReplay};
-use super::refusals::{BatchSequence, Refusal, leaves_gap};
+use super::refusals::BatchSequence;
+use super::refused_turns::RefusedTurns;
 use super::states::ProducerStates;
 use super::stats::ProducerStats;
 use super::validation::{FirstSequence, ProducerAppendError, ProducerVerdict};
@@ -103,7 +104,8 @@ pub enum BatchDecision {
     ///
     /// If its producer's next batch is passed first, that one gets `NOT_ENOUGH_REPLICAS`, and the
     /// client retries. That does not help behind a batch that was too large or has missed its
-    /// partition, and nothing keeps the order of batches without a producer id.
+    /// partition, and nothing keeps the order of batches without a producer id. A batch that is not
+    /// passed again counts as [refused](PartitionProducers::refuse).
     Busy(ClientBatch),
 }
 
@@ -159,7 +161,7 @@ impl PartitionProducers {
     /// Forgets the producers, and begins to load them from a log that starts at `start_offset`.
     /// Call it also after a truncation. Until the load is finished, each batch gets
     /// `KAFKA_STORAGE_ERROR`, which loses its records with `acks=0`. So let batches wait for a load
-    /// that runs without the partition's lock. O(producers).
+    /// that runs without the partition's lock. O(producers), and O(n log n) in the refusals.
     ///
     /// **Replay only batches that are intact and durable**, since their retries are acknowledged. A
     /// load verifies no checksums, so first cut off a torn tail, which can have its full length. After
@@ -202,9 +204,6 @@ impl PartitionProducers {
             return Err(PartitionProducersError::Superseded);
         }
         self.replace_states(replay.finish(end_offset)?);
-        for refusal in self.refused_turns.refusals() {
-            self.states.inherit_refusal(refusal);
-        }
         self.phase = Phase::Loaded;
         Ok(())
     }
@@ -221,7 +220,7 @@ impl PartitionProducers {
     /// missing](Self::refuse_missing).
     pub fn begin_write(
         &mut self,
-        batch: ClientBatch,
+        mut batch: ClientBatch,
         end_offset: i64,
         now: Timestamp,
     ) -> Result<BatchDecision, BatchRejection> {
@@ -232,14 +231,14 @@ impl PartitionProducers {
         match self.prepare_write(end_offset, now) {
             Ok(()) => {}
             Err(PartitionProducersError::Busy) => {
-                self.keep_place(&batch, now);
+                self.keep_place(&mut batch, now);
                 return Ok(BatchDecision::Busy(batch));
             }
             Err(_) => return Err(self.refuse(batch, STORAGE_ERROR, now)),
         }
         let (batch, bytes, turn) = self.admit(batch, end_offset, now)?;
         if let Some(sequence) = BatchSequence::of_batch(&batch)
-            && self.may_overtake(&batch, sequence, &turn)
+            && self.refused_turns.may_overtake(&turn, &batch, sequence, &self.states.table, now)
         {
             return Err(self.reject(&batch, turn, sequence.held_back(TOO_EARLY), now));
         }
@@ -360,12 +359,17 @@ impl PartitionProducers {
 
     /// Rejects a batch for a reason of the host, as on a follower or while the partition is offline.
     /// If clients retry after `code`, the producer's later batches get it too, until this one is
-    /// stored. If the client gives it up instead, that hold lasts [up to a minute](super#refusals). The
-    /// connection's other partitions go on. O(log refusals).
+    /// stored. If the client gives it up instead, that hold lasts [up to a minute](super#refusals), and
+    /// no held batch, retry of one, or load extends it. The connection's other partitions go on.
+    /// O(log refusals).
+    ///
+    /// Nothing else keeps an unknown producer from leaving a gap. So after that minute, its batches on
+    /// this connection get `NOT_ENOUGH_REPLICAS` until it retries one or begins a new epoch.
     ///
     /// After any other code, such as `MESSAGE_TOO_LARGE`, Java's client may split the batch and send
     /// it again (KAFKA-8350). So if the producer is unknown, its later batches on this connection get
-    /// `NOT_ENOUGH_REPLICAS`, until it retries one or begins a new epoch.
+    /// `NOT_ENOUGH_REPLICAS` in the same way. The partition may forget a producer's hold once it has
+    /// had no batch of that producer on the connection for five minutes.
     ///
     /// The result is [`Close`](BatchRejection::Close) only if the connection has had a failure that
     /// no partition remembers, or beyond the limit on refused producers. That is 1,024, or
@@ -394,7 +398,7 @@ impl PartitionProducers {
     /// That partition may appear before the next batch in flight arrives. So from now on, a batch on
     /// this connection gets `NOT_ENOUGH_REPLICAS` from [`begin_write`](Self::begin_write) unless it is its
     /// producer's first or next in its partition, a duplicate, or a retry. That costs one retry to a
-    /// producer that has expired, or whose topic was created again.
+    /// producer that has expired, or whose topic was created again. No time ends this hold.
     ///
     /// **If you have the partition's value, call its [`refuse`](Self::refuse).** It would otherwise
     /// miss a retry, and could take the next batch for one. A host of [`judge`](super::judge) calls
@@ -529,35 +533,14 @@ impl PartitionProducers {
     }
 
     /// The host may pass the producer's next batch before one that waits, which it must not overtake.
-    fn keep_place(&mut self, waiting: &ClientBatch, now: Timestamp) {
+    fn keep_place(&mut self, waiting: &mut ClientBatch, now: Timestamp) {
         let Ok(batch) = waiting.records().producer_batch_at(0) else { return };
         let entry = self.states.table.get(batch.producer_id).unwrap_or(&ProducerEntry::UNKNOWN);
         // An earlier refusal holds back the later batches already, and a new one could displace it.
         if !self.states.overtakes_refusal(&batch, entry) {
             // Beyond the limit, a batch that leaves a gap closes its connection.
             _ = self.states.refuse(&batch, TOO_EARLY, now);
-        }
-    }
-
-    /// Whether a batch may have been sent behind a failed one of which only its connection knows.
-    fn may_overtake(&self, batch: &ProducerBatch, sequence: BatchSequence, turn: &Turn) -> bool {
-        let entry = || self.states.table.get(batch.producer_id);
-        match self.refused_turns.previous(turn, batch.producer_id) {
-            // Clients retry from their oldest batch.
-            Some(previous) if !sequence.follows(previous.batch) => false,
-            // For a known producer's gap, `OUT_OF_ORDER_SEQUENCE_NUMBER` would start a new epoch, which
-            // repeats the batches that may be stored.
-            _ if turn.may_follow_missed(sequence) => {
-                entry().is_none_or(|it| leaves_gap(Some(it), batch))
-            }
-            // The producer state takes a late copy from another connection for the client's retry, and
-            // forgets the batches that it has held back. This batch would then get that error too.
-            Some(previous) if previous.is_retried() && !previous.batch.is_settled_in(entry()) => {
-                entry().is_none_or(|it| leaves_gap(Some(it), batch))
-            }
-            // An unknown producer may begin at any sequence. Its client may split the refused batch, or
-            // repeat this one in a new epoch.
-            previous => previous.is_some() && entry().is_none(),
+            waiting.keeps_place = true;
         }
     }
 
@@ -574,6 +557,12 @@ impl PartitionProducers {
             Ok(batch) => batch,
             Err(error) => return Err(client.reject(error.code())),
         };
+        // The wait is over. Its refusal would otherwise outlast an error that no client retries.
+        if client.keeps_place
+            && let Some(sequence) = BatchSequence::of_batch(&batch)
+        {
+            self.states.forget_refusal(sequence);
+        }
         match self.states.check_order(&batch, now) {
             Ok(()) => Ok((batch, client.bytes, client.turn)),
             Err(error) => Err(self.reject(&batch, client.turn, error, now)),
@@ -592,7 +581,7 @@ impl PartitionProducers {
         }
         let code = error.code();
         match BatchSequence::of_batch(batch).filter(|_| code != ErrorCode::CorruptMessage) {
-            Some(it) => self.refused_turns.insert(turn, Refusal::of_any_error(it, code, now)),
+            Some(it) => self.refused_turns.insert(turn, it, &error, &self.states, now),
             // No state remembers `CORRUPT_MESSAGE`, so the batch leaves a gap in its connection.
             None if code.is_retriable() => drop(turn),
             None => turn.end(),
@@ -613,7 +602,12 @@ impl PartitionProducers {
 
     /// Forgets the producers, which may differ from the log.
     fn unload(&mut self, now: Timestamp) {
+        let settled = self.refused_turns.settled_refusals(&self.states.table, now);
         self.replace_states(ProducerStates::new(self.states.config.clone()));
+        // The next load may not find these batches, as after a truncation.
+        for refusal in settled {
+            self.states.inherit_refusal(refusal);
+        }
         self.phase = Phase::Unloaded;
         if let Some(dropped) = self.write.take() {
             let _nobody_waits = self.refuse_write(dropped.client, UNKNOWN_OUTCOME, now);

@@ -328,6 +328,17 @@ impl ProducerStates {
         }
     }
 
+    /// When the hold ends, if `check_order` has just held a batch back with this error.
+    pub(crate) fn held_until(&self, error: &ProducerAppendError) -> Option<Timestamp> {
+        let ProducerAppendError::AfterRefusal { producer_id, base_sequence, .. } = *error else {
+            return None;
+        };
+        let mut refusals = self.refusals.0.get(&producer_id)?.refusals.iter();
+        refusals
+            .find(|it| it.is_held_back && it.batch.sequence == base_sequence)
+            .map(|it| it.deadline)
+    }
+
     /// Whether a refusal precedes this batch. That is never so after `check_order` has passed it,
     /// since that call removes the refusals that have ended.
     pub(super) fn overtakes_refusal(&self, batch: &ProducerBatch, entry: &ProducerEntry) -> bool {
@@ -421,6 +432,10 @@ impl ProducerStates {
     #[cfg(any(feature = "wire", test))]
     pub(crate) fn forget_refusals_before(&mut self, oldest: BatchSequence) {
         self.refusals.retain_of(oldest.producer_id, |it| !it.precedes(oldest));
+    }
+
+    pub(super) fn forget_refusal(&mut self, batch: BatchSequence) {
+        self.refusals.retain_of(batch.producer_id, |it| it.batch != batch);
     }
 
     pub(super) fn expire_refusals(&mut self, now: Timestamp) {

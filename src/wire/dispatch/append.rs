@@ -84,11 +84,13 @@ pub(super) struct Rejection {
     pub(super) log_start_offset: i64,
     /// Whether the log may not remember this for the producer's next batch.
     pub(super) is_forgotten: bool,
+    /// When the log's refusal ends, if one has held the batch back.
+    pub(super) held_until: Option<Timestamp>,
 }
 
 impl From<LogError> for Rejection {
     fn from(error: LogError) -> Self {
-        Self { error, log_start_offset: -1, is_forgotten: false }
+        Self { error, log_start_offset: -1, is_forgotten: false, held_until: None }
     }
 }
 
@@ -161,7 +163,7 @@ impl AppendCall {
                     | ErrorCode::UnsupportedCompressionType
             );
         let log_start_offset = if has_start_offset { log.start_offset() } else { -1 };
-        Rejection { log_start_offset, ..error.into() }
+        Rejection { log_start_offset, held_until: log.held_until(&error), ..error.into() }
     }
 }
 

@@ -2,7 +2,6 @@
 
 use super::overtaking::{Host, MAX_BATCH_BYTES, TOPICS};
 use super::{Disk, Log as _};
-use crate::host::TODAY;
 use kafka_coordination::broker::{LogValidator, OwnedBatch, PartitionLog, WriteQueue};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 use kafka_coordination::producer::{FirstSequence, ProducerConfig, RecordBatch};
@@ -15,7 +14,7 @@ use kafka_coordination::wire::kafka_protocol::messages::produce_request::{
 use kafka_coordination::wire::kafka_protocol::messages::{
     ProduceRequest, RequestHeader, TopicName,
 };
-use kafka_coordination::{ErrorCode, TopicId, TopicPartition, WriteOutcome};
+use kafka_coordination::{ErrorCode, Timestamp, TopicId, TopicPartition, WriteOutcome};
 
 const NAMES: [&str; TOPICS] = ["orders", "payments"];
 
@@ -44,14 +43,14 @@ fn store(disk: &mut Disk, batch: &OwnedBatch) -> WriteOutcome {
 }
 
 impl Partition {
-    fn load(&mut self, name: &str, disk: &Disk, writes: Writes) {
+    fn load(&mut self, name: &str, disk: &Disk, writes: Writes, now: Timestamp) {
         let config = ProducerConfig::recommended().with_first_sequence(FirstSequence::Any);
         let mut log = PartitionLog::new(TopicPartition::new(name, 0), config);
         for (index, batch) in disk.batches.iter().enumerate() {
-            log.replay(&RecordBatch::read(batch).unwrap(), TODAY).unwrap();
+            log.replay(&RecordBatch::read(batch).unwrap(), now).unwrap();
             // The disk keeps the records of a deleted topic, whose producers the log must not know.
             if index + 1 == disk.deleted {
-                log.expire_producers(TODAY.saturating_add(2 * super::DAY_MS));
+                log.expire_producers(now.saturating_add(2 * super::DAY_MS));
             }
         }
         if writes == Writes::Queued {
@@ -63,22 +62,26 @@ impl Partition {
         self.log = Some(log);
     }
 
-    fn append(&mut self, mut append: PreparedAppend, disk: &mut Disk, writes: Writes) -> Reply {
+    fn append(
+        &mut self,
+        mut append: PreparedAppend,
+        disk: &mut Disk,
+        writes: Writes,
+        now: Timestamp,
+    ) -> Reply {
         let log = self.log.as_mut().unwrap();
         let start = log.end_offset();
         match writes {
-            Writes::Pending => match append.begin_write(log, TODAY).map(|it| store(disk, it)) {
-                Some(WriteOutcome::Stored) => _ = append.written(log, start, TODAY),
+            Writes::Pending => match append.begin_write(log, now).map(|it| store(disk, it)) {
+                Some(WriteOutcome::Stored) => _ = append.written(log, start, now),
                 Some(WriteOutcome::NotStored) => append.refused(log),
                 Some(WriteOutcome::Unknown) | None => {}
             },
             Writes::Combined => {
-                let (mut replies, write) = CombinedAppend::begin(log, [((), append)], TODAY);
+                let (mut replies, write) = CombinedAppend::begin(log, [((), append)], now);
                 if let Some(write) = write {
                     replies = match store(disk, &write.batches()[0]) {
-                        WriteOutcome::Stored => {
-                            write.written(log, start..disk.offsets().end, TODAY)
-                        }
+                        WriteOutcome::Stored => write.written(log, start..disk.offsets().end, now),
                         WriteOutcome::NotStored => write.refused(log),
                         WriteOutcome::Unknown => write.abandon(),
                     };
@@ -87,7 +90,7 @@ impl Partition {
             }
             Writes::Queued => {
                 let queue = self.queue.as_mut().unwrap();
-                append.append(log, TODAY, |batch| queue.push(batch));
+                append.append(log, now, |batch| queue.push(batch));
             }
         }
         append.finish(log)
@@ -118,7 +121,7 @@ impl LayerHost {
         image
     }
 
-    fn run(&mut self, call: Call, disks: &mut [Disk; TOPICS]) -> Reply {
+    fn run(&mut self, call: Call, disks: &mut [Disk; TOPICS], now: Timestamp) -> Reply {
         let name = match &call {
             Call::Append(call) => call.partition().topic.clone(),
             Call::Commit(call) => call.partition().topic.clone(),
@@ -131,12 +134,12 @@ impl LayerHost {
             Call::Append(_) if disk.is_follower => ErrorCode::NotLeaderOrFollower.into(),
             Call::Append(call) => {
                 if partition.log.as_ref().is_none_or(PartitionLog::needs_recovery) {
-                    partition.load(NAMES[topic], disk, self.writes);
+                    partition.load(NAMES[topic], disk, self.writes, now);
                 }
                 let mut validator = LogValidator::default();
                 validator.max_message_bytes = MAX_BATCH_BYTES;
-                let append = call.validate(&validator, TODAY, &mut |_, _| None);
-                partition.append(append, disk, self.writes)
+                let append = call.validate(&validator, now, &mut |_, _| None);
+                partition.append(append, disk, self.writes, now)
             }
             Call::Commit(call) => {
                 partition.flush(disk);
@@ -148,6 +151,8 @@ impl LayerHost {
 }
 
 impl Host for LayerHost {
+    type Connection = ProduceOrder;
+
     fn new(seed: u64) -> Self {
         let writes = [Writes::Pending, Writes::Combined, Writes::Queued];
         let writes = writes[usize::try_from(seed % 3).unwrap()];
@@ -162,14 +167,19 @@ impl Host for LayerHost {
         self.partitions[topic] = None;
     }
 
-    fn reconnect(&mut self) {
-        self.order = ProduceOrder::default();
+    fn reload(&mut self, topic: usize, disk: &mut Disk, now: Timestamp) {
+        self.partitions[topic].as_mut().unwrap().load(NAMES[topic], disk, self.writes, now);
+    }
+
+    fn connection(&mut self) -> &mut ProduceOrder {
+        &mut self.order
     }
 
     fn produce(
         &mut self,
         batches: Vec<(usize, Vec<u8>)>,
         disks: &mut [Disk; TOPICS],
+        now: Timestamp,
     ) -> Option<Vec<ErrorCode>> {
         let topics = batches.into_iter().map(|(topic, bytes)| {
             let data = PartitionProduceData::default().with_records(Some(bytes.into()));
@@ -180,11 +190,11 @@ impl Host for LayerHost {
         let header = RequestHeader::default().with_request_api_version(12);
         let image = self.image();
         let context = Context::new(&header, [127, 0, 0, 1].into(), &image, 1, 1);
-        let mut exchange = self.order.begin(request, &context, TODAY);
+        let mut exchange = self.order.begin(request, &context, now);
         while let Some((id, call)) = exchange.next_call() {
-            exchange.complete(id, self.run(call, disks));
+            exchange.complete(id, self.run(call, disks, now));
         }
-        self.order.end(&mut exchange, TODAY);
+        self.order.end(&mut exchange, now);
         let ProduceOutcome::Respond(response) = exchange.into_response(&context, 0) else {
             return None;
         };

@@ -4,6 +4,7 @@
 include!("host.rs");
 
 mod clients;
+mod holds;
 mod late_sync;
 #[cfg(feature = "wire")]
 mod layer;

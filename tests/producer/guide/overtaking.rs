@@ -3,7 +3,7 @@
 //! those clients report to their applications.
 
 use super::clients::{ALL_LIBRARIES, Clients};
-use super::{Disk, FAILURES, encode, produce};
+use super::{Disk, FAILURES, encode, load, produce};
 use crate::events::without_host_mistakes;
 use crate::host::TODAY;
 use crate::idempotent_producer::Library;
@@ -11,7 +11,7 @@ use crate::seed::seeds;
 use kafka_coordination::producer::{
     BatchRejection, PartitionProducers, ProducerConnection, RecordBatch,
 };
-use kafka_coordination::{ErrorCode, SeededRandom, WriteOutcome};
+use kafka_coordination::{ErrorCode, SeededRandom, Timestamp, WriteOutcome};
 use rand::RngExt;
 
 /// Each has one partition.
@@ -23,28 +23,35 @@ const STEP_MS: i64 = 20;
 
 /// A broker with one connection.
 pub(super) trait Host {
+    type Connection: Default;
+
     fn new(seed: u64) -> Self;
     /// Gives it a partition, unless it has that one.
     fn open(&mut self, topic: usize);
     /// Takes a partition away, with all that the broker remembers of it.
     fn close(&mut self, topic: usize);
-    fn reconnect(&mut self);
+    /// Loads a partition that it has again, as after a truncation.
+    fn reload(&mut self, topic: usize, disk: &mut Disk, now: Timestamp);
+    fn connection(&mut self) -> &mut Self::Connection;
     /// Returns the error of each batch, or `None` if the connection is to be closed.
     fn produce(
         &mut self,
         batches: Vec<(usize, Vec<u8>)>,
         disks: &mut [Disk; TOPICS],
+        now: Timestamp,
     ) -> Option<Vec<ErrorCode>>;
 }
 
 /// The code of the guide, and a limit on the size of a batch.
 #[derive(Default)]
-struct GuideHost {
-    connection: ProducerConnection,
-    partitions: [Option<PartitionProducers>; TOPICS],
+pub(super) struct GuideHost {
+    pub(super) connection: ProducerConnection,
+    pub(super) partitions: [Option<PartitionProducers>; TOPICS],
 }
 
 impl Host for GuideHost {
+    type Connection = ProducerConnection;
+
     fn new(_: u64) -> Self {
         Self::default()
     }
@@ -57,33 +64,43 @@ impl Host for GuideHost {
         self.partitions[topic] = None;
     }
 
-    fn reconnect(&mut self) {
-        self.connection = ProducerConnection::new();
+    fn reload(&mut self, topic: usize, disk: &mut Disk, now: Timestamp) {
+        load(disk, self.partitions[topic].as_mut().unwrap(), now).unwrap();
+    }
+
+    fn connection(&mut self) -> &mut ProducerConnection {
+        &mut self.connection
     }
 
     fn produce(
         &mut self,
         batches: Vec<(usize, Vec<u8>)>,
         disks: &mut [Disk; TOPICS],
+        now: Timestamp,
     ) -> Option<Vec<ErrorCode>> {
         let errors = batches.into_iter().map(|(topic, bytes)| {
             let result = match self.partitions[topic].as_mut() {
                 Some(producers) if bytes.len() > MAX_BATCH_BYTES => {
-                    let refuse = |it| Err(producers.refuse(it, ErrorCode::MessageTooLarge, TODAY));
+                    let refuse = |it| Err(producers.refuse(it, ErrorCode::MessageTooLarge, now));
                     self.connection.check(bytes).and_then(refuse)
                 }
                 producers => {
                     let partition = producers.map(|it| (&mut disks[topic], it));
-                    produce(&self.connection, partition, bytes, TODAY)
+                    produce(&self.connection, partition, bytes, now)
                 }
             };
-            match result {
-                Ok(_) => Some(ErrorCode::None),
-                Err(BatchRejection::Respond(code)) => Some(code),
-                Err(BatchRejection::Close) => None,
-            }
+            error_of(&result)
         });
         errors.collect()
+    }
+}
+
+/// The error in a batch's response, or `None` if its connection is to be closed.
+pub(super) const fn error_of<T>(result: &Result<T, BatchRejection>) -> Option<ErrorCode> {
+    match result {
+        Ok(_) => Some(ErrorCode::None),
+        Err(BatchRejection::Respond(code)) => Some(*code),
+        Err(BatchRejection::Close) => None,
     }
 }
 
@@ -108,14 +125,14 @@ impl<H: Host> World<H> {
 
     fn disconnect(&mut self) {
         self.clients.disconnect(self.ms);
-        self.host.reconnect();
+        *self.host.connection() = H::Connection::default();
     }
 
     fn serve(&mut self) {
         let Some(request) = self.clients.requests.pop_front() else { return };
         let attempts = request.attempts.iter();
         let batches = attempts.map(|it| (it.partition, encode(request.producer_id, it, TODAY)));
-        if let Some(errors) = self.host.produce(batches.collect(), &mut self.disks) {
+        if let Some(errors) = self.host.produce(batches.collect(), &mut self.disks, TODAY) {
             self.clients.responses.push_back((request.producer_id, errors));
         } else {
             self.closes += 1;

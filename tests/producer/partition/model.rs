@@ -1,10 +1,10 @@
 //! Compares each decision with a plain model, for clients that keep five batches in flight to each
 //! of two partitions. The model knows no refusals: it accepts a batch only if the log has all before it.
+//! These clients retry each batch. `guide::holds` has those that give up or vanish.
 
 use super::{
     NO_PRODUCER, Partition, Response, STORAGE_ERROR, TIMED_OUT, TOO_LARGE, batch, damaged,
 };
-use crate::host::TODAY;
 use crate::seed::cases;
 use kafka_coordination::producer::BatchRejection::{Close, Respond};
 use kafka_coordination::producer::{
@@ -61,6 +61,8 @@ enum Operation {
     /// The host replaces a partition's value, and keeps its connections.
     Replace,
     Restart,
+    /// This many milliseconds pass. Nothing stays in flight for so long, so each client retries.
+    Wait(i64),
 }
 
 fn operation() -> impl Strategy<Value = Operation> {
@@ -79,6 +81,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         4 => select(failures).prop_map(Operation::End),
         16 => select(&[Retry, Retry, Reconnect, BeginLoad, FinishLoad, FinishLoad, FinishLoad]),
         1 => select(&[DropLoad, Replace, Restart]),
+        2 => select(&[30_000, 60_000, 300_000, 600_000]).prop_map(Operation::Wait),
     ]
 }
 
@@ -153,7 +156,7 @@ impl Log {
     }
 
     fn begin_load(&mut self) {
-        let replay = self.host.producers.begin_load(0, TODAY);
+        let replay = self.host.producers.begin_load(0, self.host.now);
         assert_eq!(replay.is_err(), self.write.is_some());
         if let Ok(mut replay) = replay {
             replay.push(&self.host.log.concat()).unwrap();
@@ -197,9 +200,24 @@ impl World {
                 (0..PARTITIONS).for_each(|it| self.replace(it));
                 self.clients.iter_mut().for_each(Client::reconnect);
             }
+            Operation::Wait(ms) => self.wait(ms),
         }
         for log in &self.logs {
             assert_eq!(log.host.producers.needs_load(), !log.is_loaded && log.replay.is_none());
+        }
+    }
+
+    fn wait(&mut self, ms: i64) {
+        for partition in 0..PARTITIONS {
+            self.end_write(partition, Ending::Stored);
+            let host = &mut self.logs[partition].host;
+            host.now = host.now.saturating_add(ms);
+        }
+        for client in &mut self.clients {
+            if client.waiting.is_some() {
+                client.reconnect();
+            }
+            client.next = core::array::from_fn(|it| client.oldest(it));
         }
     }
 
@@ -253,6 +271,7 @@ impl World {
             Err(rejection) => return self.on_rejection(sent, rejection),
         };
         assert!(!client.must_close);
+        let now = self.logs[partition].host.now;
         match fault {
             None | Some(Fault::Damaged) => self.decide(sent, batch),
             Some(Fault::Dropped) => client.must_close = has_producer,
@@ -270,14 +289,14 @@ impl World {
             Some(Fault::TooLarge) => {
                 client.may_leave_gap = true;
                 client.is_refused_by[partition] = true;
-                let rejection = self.logs[partition].host.producers.refuse(batch, TOO_LARGE, TODAY);
+                let rejection = self.logs[partition].host.producers.refuse(batch, TOO_LARGE, now);
                 if rejection != Respond(TOO_LARGE) {
                     self.on_rejection(sent, rejection);
                 }
             }
             Some(Fault::Offline) => {
                 let producers = &mut self.logs[partition].host.producers;
-                let rejection = producers.refuse(batch, ErrorCode::NotLeaderOrFollower, TODAY);
+                let rejection = producers.refuse(batch, ErrorCode::NotLeaderOrFollower, now);
                 self.on_rejection(sent, rejection);
             }
         }
@@ -285,7 +304,7 @@ impl World {
 
     fn decide(&mut self, sent: Sent, batch: ClientBatch) {
         let log = &mut self.logs[sent.partition];
-        let decision = log.host.producers.begin_write(batch, log.host.end(), TODAY);
+        let decision = log.host.producers.begin_write(batch, log.host.end(), log.host.now);
         log.is_loaded &= !core::mem::take(&mut log.is_truncated);
         assert_eq!(matches!(decision, Ok(BatchDecision::Busy(_))), log.write.is_some());
         let is_plain = PRODUCERS[sent.client] == NO_PRODUCER;
@@ -341,7 +360,7 @@ impl World {
             log.host.log.push(write.bytes().to_vec());
             log.model.push((sent.client, sent.number));
         }
-        let finish = |outcome| log.host.producers.finish_write(write, outcome, TODAY);
+        let finish = |outcome| log.host.producers.finish_write(write, outcome, log.host.now);
         match ending {
             Ending::Stored => {
                 assert_eq!(finish(WriteOutcome::Stored), stored);

@@ -25,6 +25,7 @@ use crate::codec::{BatchHeader, RecordBatch};
 use crate::error_code::ErrorCode;
 use crate::metadata::TopicView;
 use crate::producer::{BatchSequence, TransactionSupport};
+use crate::time::Timestamp;
 use crate::topic::{TopicPartition, is_internal};
 use crate::wire::repeats::Repeats;
 use crate::wire::str_bytes;
@@ -164,6 +165,8 @@ struct Write {
     has_producer: bool,
     /// Whether the batch was rejected only because an earlier one is missing.
     is_after_refusal: bool,
+    /// When that wait ends, if the log remembers the earlier batch.
+    held_until: Option<Timestamp>,
     /// The result of the replication, which may arrive before the reply to the append.
     #[cfg(feature = "cluster")]
     replicated: Option<ErrorCode>,
@@ -322,6 +325,7 @@ impl ProduceExchange {
                         state,
                         has_producer,
                         is_after_refusal: false,
+                        held_until: None,
                         #[cfg(feature = "cluster")]
                         replicated: None,
                     });
@@ -496,12 +500,13 @@ impl ProduceExchange {
 
     /// Deviation: Kafka lists all invalid records of a request.
     fn reject(&mut self, index: usize, rejection: &Rejection) {
-        let Rejection { error, log_start_offset, is_forgotten } = rejection;
+        let Rejection { error, log_start_offset, is_forgotten, held_until } = rejection;
         if *is_forgotten {
             self.forgotten(index);
         }
         if let Some(write) = self.writes.get_mut(index) {
             write.is_after_refusal = error.is_after_refusal();
+            write.held_until = *held_until;
         }
         let errors = if let LogError::Records { errors, .. } = error { &errors[..] } else { &[] };
         let errors = errors.iter().take(self.record_errors_left).map(|error| {

@@ -45,9 +45,9 @@ const MAX_FAILURES: usize = 1024;
 /// | a topic id that was unknown | `UNKNOWN_TOPIC_ID` in such a log, whichever topic the batch is for |
 ///
 /// A topic has one order under its name and under each id that it has had, since Java's client keeps its
-/// sequences when its topic is created again. The last row holds for five minutes, and for the same partition
-/// number. An unknown id does not say which topic it was for, so that row can also hit the producer's first
-/// batch to another topic.
+/// sequences when its topic is created again. The last row holds for the same partition number. An unknown id
+/// does not say which topic it was for, so for five minutes that row can also hit the producer's first batch
+/// to another topic.
 ///
 /// All this costs one retry to a client that has given the failed batch up. With idempotence, sarama up to
 /// 1.46 can instead fail dozens of valid records after its first batch has failed for good, as when it is too
@@ -269,7 +269,8 @@ impl ProduceOrder {
         // epoch, and would repeat it if it were stored and its response were lost.
         let mut failure = Refusal::of_any_error(sequence, code, now);
         // A batch that has only waited does not extend the wait of a client that never retries.
-        if exchange.write_at(position).is_some_and(|it| it.is_after_refusal)
+        let held = exchange.write_at(position).filter(|it| it.is_after_refusal);
+        if held.is_some()
             && let Some(mut cause) = previous.filter(|it| sequence.follows(it.batch))
         {
             // The client has given the earlier batch up, or this request has waited that long to
@@ -277,6 +278,9 @@ impl ProduceOrder {
             self.is_closed = !cause.holds_at(now);
             exchange.must_close |= self.is_closed;
             failure.deadline = cause.deadline;
+        } else if let Some(deadline) = held.and_then(|it| it.held_until) {
+            // The earlier batch has come on another connection.
+            failure.deadline = deadline;
         }
         if self.failures.len() >= MAX_FAILURES {
             self.failures.retain(|_, it| !it.has_ended(now));
