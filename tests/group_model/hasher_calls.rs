@@ -3,7 +3,7 @@
 use crate::choices::Choices;
 use crate::host_image::{HostImage, NAMES};
 use crate::reference;
-use crate::seed::seeds;
+use crate::seed::exact_seeds;
 use kafka_coordination::group::{MetadataHash, TopicHash, TopicHasher};
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ fn check_image_hasher(hasher: &mut TopicHasher, image: &HostImage, names: &[&str
 
 #[test]
 fn a_reused_hasher_gives_the_reference_hash_for_any_image() {
-    for seed in seeds(20) {
+    for seed in exact_seeds(20) {
         let mut choices = Choices::new(seed);
         let mut image = HostImage::random(&mut choices);
         let mut hasher = TopicHasher::default();
@@ -42,7 +42,7 @@ fn a_reused_hasher_gives_the_reference_hash_for_any_image() {
 
 #[test]
 fn topic_hashes_in_any_order_and_with_repetitions_give_the_reference_metadata_hash() {
-    for seed in seeds(50) {
+    for seed in exact_seeds(50) {
         let mut choices = Choices::new(seed);
         let image = HostImage::random(&mut choices);
         let mut names = choices.some_of(&NAMES, 8);
@@ -59,7 +59,7 @@ fn topic_hashes_in_any_order_and_with_repetitions_give_the_reference_metadata_ha
 fn the_draft_hash_of_any_topic_is_the_reference_hash() {
     use kafka_coordination::group::DraftTopicHash;
 
-    for seed in seeds(50) {
+    for seed in exact_seeds(50) {
         let image = HostImage::random(&mut Choices::new(seed));
         for (name, topic) in &image.topics {
             let expected = reference::draft_hash(&image, name).unwrap();

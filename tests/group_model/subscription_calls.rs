@@ -4,7 +4,7 @@
 use crate::choices::Choices;
 use crate::host_image::{BROKERS, HostImage, NAMES};
 use crate::reference::{self, sort_names};
-use crate::seed::{cases, exact_seeds, seeds};
+use crate::seed::{cases, exact_seeds};
 use kafka_coordination::TopicName;
 use kafka_coordination::group::{GroupSubscription, Subscriptions, SubscriptionsError, TopicHash};
 use std::collections::{BTreeMap, BTreeSet};
@@ -352,7 +352,7 @@ fn calls_in_any_order_agree_with_plain_maps() {
 
 #[test]
 fn no_order_depends_on_the_hash_seed() {
-    for seed in seeds(4) {
+    for seed in exact_seeds(4) {
         let [one, other] = [0, u64::MAX].map(|hash_seed| run(seed, hash_seed));
         assert_eq!(one.returned_groups, other.returned_groups);
         let (one, other) = (one.subscriptions, other.subscriptions);

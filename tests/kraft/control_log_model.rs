@@ -2,7 +2,7 @@
 
 use crate::choices::Choices;
 use crate::nodes::{endpoints, key_with_directory, static_voters, voter, voters};
-use crate::seed::seeds;
+use crate::seed::exact_seeds;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{
     ControlLog, ControlLogError, ControlRecord, EpochStartError, HistoryError, LeaderChange,
@@ -264,7 +264,7 @@ impl Run {
 
 #[test]
 fn a_control_log_agrees_with_a_list_of_its_records_under_any_calls() {
-    for seed in seeds(300) {
+    for seed in exact_seeds(300) {
         // The output of a failed test ends with its seed.
         println!("seed {seed}");
         let mut run = Run::new(seed);

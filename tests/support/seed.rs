@@ -1,8 +1,9 @@
 //! The seeds and the number of cases of a run, for property tests and for tests that generate their
 //! own random inputs.
 //!
-//! With `PROPTEST_RNG_SEED`, as in CI, each test runs all its cases, so that the seed repeats a
-//! failure. Without it, a test runs an eighth of them. `PROPTEST_CASES` sets the cases of properties.
+//! A property always runs all its cases, or as many as `PROPTEST_CASES` sets. Simulations and other
+//! random tests run all of theirs only with `PROPTEST_RNG_SEED`, as in CI, so that the seed repeats a
+//! failure. Without it, they run an eighth.
 
 #![allow(dead_code, reason = "each test program uses a part of it")]
 
@@ -31,7 +32,7 @@ pub(crate) fn seeds(count: u64) -> Range<u64> {
 }
 
 /// Returns `count` seeds derived from the seed of this run: `0..count` for the seed 0. They are for a
-/// count that the user has set, and for a test that must reach or find something.
+/// property, for a count that the user has set, and for a test that must reach or find something.
 pub(crate) fn exact_seeds(count: u64) -> Range<u64> {
     let first = seed().wrapping_mul(1 << 24) % (1 << 63);
     first..first + count
@@ -50,7 +51,7 @@ pub(crate) fn storage_seeds(count: u64) -> Range<u64> {
 /// are printed, not persisted.
 pub(crate) fn cases(count: u32) -> Config {
     let requested = std::env::var("PROPTEST_CASES").ok().and_then(|it| it.parse().ok());
-    let cases = requested.unwrap_or_else(|| scaled(count.into()).try_into().unwrap_or(count));
+    let cases = requested.unwrap_or(count);
     // Without optimisation, the default generator takes a third of a property's time.
     let rng_algorithm = RngAlgorithm::XorShift;
     Config { failure_persistence: None, rng_algorithm, ..Config::with_cases(cases) }

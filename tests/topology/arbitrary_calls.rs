@@ -1,14 +1,14 @@
 //! Long runs of arbitrary calls, in which a manager is compared with its model.
 
 use crate::operations::run_input;
-use crate::seed::seeds;
+use crate::seed::exact_seeds;
 use kafka_coordination::{Random, SeededRandom};
 use std::num::NonZeroU32;
 
 #[test]
 fn a_manager_agrees_with_its_model_after_each_call() {
     let byte_values = NonZeroU32::new(256).unwrap();
-    for seed in seeds(200) {
+    for seed in exact_seeds(200) {
         println!("seed {seed}");
         let mut random = SeededRandom::new(seed);
         let bytes: Vec<_> =

@@ -8,7 +8,7 @@ use crate::nodes::{endpoints, key, key_with_directory, listener, static_voters, 
 use crate::quorum::{
     CHECK_QUORUM_MS, CLUSTER, EPOCH, FETCH_TIMEOUT_MS, LEADER, SUPPORTS_ALL_VERSIONS, control_log,
 };
-use crate::seed::seeds;
+use crate::seed::exact_seeds;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LeaderChange, LogVoters};
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter, UpdateVoter};
 use kafka_coordination::kraft::voter_changes::{
@@ -353,7 +353,7 @@ impl Run {
 
 #[test]
 fn voter_changes_follow_their_rules_under_any_calls() {
-    for seed in seeds(400) {
+    for seed in exact_seeds(400) {
         // The output of a failed test ends with its seed.
         println!("seed {seed}");
         let mut run = Run::new(seed);

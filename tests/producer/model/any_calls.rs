@@ -7,7 +7,7 @@ use super::generator::Subject::{
 };
 use super::generator::{Generator, Mix};
 use super::reference::Settings;
-use crate::seed::seeds;
+use crate::seed::exact_seeds;
 
 /// Prints how a run came about, if it fails.
 struct Trace {
@@ -28,7 +28,7 @@ impl Drop for Trace {
 }
 
 fn run(runs: u64, calls: usize, mix: Mix) {
-    for seed in seeds(runs) {
+    for seed in exact_seeds(runs) {
         let mut generator = Generator::new(seed, mix);
         let mut trace = Trace { seed, settings: generator.settings(), calls: Vec::new() };
         let mut checked = Checked::new(trace.settings, 1);
