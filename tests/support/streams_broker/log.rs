@@ -151,12 +151,4 @@ impl Log {
         self.uncommitted.clear();
         self.latest = self.committed.clone();
     }
-
-    /// Commits the whole log, because a shard finishes loading only after its log is committed.
-    pub(crate) fn reload(&mut self) {
-        while !self.uncommitted.is_empty() {
-            self.commit_one();
-        }
-        self.latest = self.committed.clone();
-    }
 }

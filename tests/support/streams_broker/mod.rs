@@ -141,8 +141,6 @@ pub(crate) struct Broker {
     pub(crate) manager: TopologyManager,
     leader_epoch: i32,
     is_loaded: bool,
-    /// The error of reads and writes while the shard is not loaded.
-    pub(crate) unloaded_error: ErrorCode,
     pub(crate) log: Log,
     pub(crate) plugin: ScriptedPlugin,
     pub(crate) now: Monotonic,
@@ -165,7 +163,6 @@ impl Broker {
             config,
             leader_epoch: 0,
             is_loaded: false,
-            unloaded_error: ErrorCode::NotCoordinator,
             plugin: ScriptedPlugin::for_groups(&groups),
             log: Log::new(Shard(groups)),
             now: Monotonic::from_millis(0),
@@ -184,9 +181,8 @@ impl Broker {
         self.is_loaded
     }
 
-    /// Loads the shard from the whole log.
+    /// Loads the shard from the whole log. As in Kafka, that commits nothing.
     pub(crate) fn load(&mut self) {
-        self.log.reload();
         self.manager.loaded(self.leader_epoch, self.now).expect("the shard was unloaded");
         self.leader_epoch += 1;
         self.is_loaded = true;
@@ -205,7 +201,7 @@ impl Broker {
         self.run();
     }
 
-    /// Simulates a crash, after which a new process loads the surviving log.
+    /// Simulates a crash, after which a new process commits and loads the surviving log.
     pub(crate) fn restart(&mut self, keeps_uncommitted: bool) {
         for deferred in self.log.take_deferred() {
             if let Deferred::Operation(operation) = deferred {
@@ -220,6 +216,7 @@ impl Broker {
         self.old_results.extend(abandoned.map(|call| OldResult::Call(call, Behaviour::Success)));
         self.requests.clear();
         self.ready_events.clear();
+        self.commit();
         self.load();
     }
 
@@ -275,7 +272,7 @@ impl Broker {
     /// Appends these group changes. Without changes, waits until the earlier appends are committed.
     fn write(&mut self, changes: Vec<(String, Option<Group>)>, deferred: Deferred) {
         if !self.is_loaded {
-            return self.ready_events.push_back((deferred, Err(self.unloaded_error)));
+            return self.ready_events.push_back((deferred, Err(ErrorCode::NotCoordinator)));
         }
         if changes.is_empty() {
             return self

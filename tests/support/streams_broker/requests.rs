@@ -45,7 +45,7 @@ impl Broker {
         let is_member = existing.is_some_and(|it| it.members.contains(member_id));
         let stored_epochs = existing.map_or(Belief::NEW, |it| it.description_epochs);
         let (error, updated) = match (existing, member_epoch) {
-            _ if !self.is_loaded() => (self.unloaded_error, None),
+            _ if !self.is_loaded() => (ErrorCode::NotCoordinator, None),
             (None, 0) => {
                 // The group epoch starts at 1, and the first member bumps it to 2.
                 let mut group = Group { epoch: 2, current: topology, ..Group::new("streams") };
@@ -132,7 +132,7 @@ impl Broker {
         let latest = self.log.latest.0.get(group_id).cloned();
         let streams = latest.as_ref().and_then(Group::streams);
         let error = match &latest {
-            _ if !self.is_loaded() => self.unloaded_error,
+            _ if !self.is_loaded() => ErrorCode::NotCoordinator,
             Some(group) if group.is_streams() && !group.members.is_empty() => {
                 ErrorCode::InconsistentGroupProtocol
             }
@@ -172,7 +172,7 @@ impl Broker {
             let group = self.log.latest.0.get(&**group_id);
             let streams = group.and_then(Group::streams);
             let result = match group {
-                _ if !self.is_loaded() => self.unloaded_error,
+                _ if !self.is_loaded() => ErrorCode::NotCoordinator,
                 None => ErrorCode::GroupIdNotFound,
                 Some(group) if !group.members.is_empty() => ErrorCode::NonEmptyGroup,
                 Some(_) if !self.manager.may_remove(group_id, streams.as_ref()) => {
