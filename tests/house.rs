@@ -356,6 +356,25 @@ fn the_readme_shows_the_output_of_the_tour() {
     assert_eq!(tour::story().unwrap(), shown);
 }
 
+/// A reader must know which results they can check on Kafka, and which they must take on trust.
+#[test]
+fn the_page_on_vectors_says_of_each_folder_whether_it_can_be_run() {
+    let page = include_str!("golden/README.md");
+    let table_after = |text: &str| -> String {
+        let lines = page.split_once(text).unwrap().1.lines();
+        lines.skip_while(|it| !it.starts_with('|')).take_while(|it| it.starts_with('|')).collect()
+    };
+    let tables = ["These folders can be run", "Folders that cannot be run"].map(table_after);
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    let entries = fs::read_dir(golden).unwrap().map(|it| it.unwrap().path());
+    for folder in entries.filter(|it| it.is_dir()) {
+        let name = folder.file_name().unwrap().to_str().unwrap();
+        let can_run = include_str!("replay/Folder.java").contains(&format!("Folder(\"{name}\""));
+        let is_listed = tables.each_ref().map(|it| it.contains(&format!("`{name}`")));
+        assert_eq!(is_listed, [can_run, !can_run], "{name}");
+    }
+}
+
 /// Tests run these files, so they run the code that a reader copies.
 #[test]
 fn the_guides_show_the_code_that_the_tests_run() {
