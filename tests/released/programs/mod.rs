@@ -3,7 +3,7 @@
 //!
 //! They are not adapted to later versions. If one does not compile, or fails, a user's program does not either.
 //!
-//! `linked_quorum.rs` runs with the tests of `crates/quorum`, and `kraft_server_state_machine.rs` in `.ci/run package`.
+//! `linked_quorum.rs` and `unattended_quorum.rs` run with the tests of `crates/quorum`, and `kraft_server_state_machine.rs` in `.ci/run package`.
 
 mod appends;
 mod broker;

@@ -30,6 +30,9 @@ mod relay;
 #[allow(deprecated, clippy::all, clippy::pedantic, reason = "it stays as it is")]
 #[path = "../../../../tests/released/programs/linked_quorum.rs"]
 mod released_program;
+#[allow(deprecated, clippy::all, clippy::pedantic, reason = "it stays as it is")]
+#[path = "../../../../tests/released/programs/unattended_quorum.rs"]
+mod released_unattended_program;
 mod server;
 mod state_machine;
 mod status;
