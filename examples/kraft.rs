@@ -14,29 +14,13 @@
 
 #[path = "../crates/quorum/src/adapter.rs"]
 mod adapter;
-#[path = "../crates/quorum/src/delivery.rs"]
-mod delivery;
-#[allow(dead_code, unreachable_pub, reason = "a part of the package `kafka-coordination-quorum`")]
-#[path = "../crates/quorum/src/error.rs"]
-pub(crate) mod error;
-#[path = "../crates/quorum/src/flush.rs"]
-mod flush;
-#[allow(dead_code, reason = "a node on sockets needs more than the simulation")]
-#[path = "../crates/quorum/src/host.rs"]
+#[allow(dead_code, unreachable_pub, reason = "a node on sockets needs more than the simulation")]
+#[path = "../crates/quorum/src/host/mod.rs"]
 pub(crate) mod host;
-#[allow(dead_code, unreachable_pub, reason = "a part of the package `kafka-coordination-quorum`")]
-#[path = "../crates/quorum/src/machine.rs"]
-pub(crate) mod machine;
 #[path = "kraft/simulation.rs"]
 pub(crate) mod simulation;
-#[allow(dead_code, unreachable_pub, reason = "a part of the package `kafka-coordination-quorum`")]
-#[path = "../crates/quorum/src/snapshot.rs"]
-pub(crate) mod snapshot;
 #[path = "../crates/quorum/src/state_machine.rs"]
 pub(crate) mod state_machine;
-#[allow(dead_code, reason = "a node on sockets needs more than the simulation")]
-#[path = "../crates/quorum/src/storage.rs"]
-pub(crate) mod storage;
 
 fn main() -> host::Result<()> {
     simulation::run()

@@ -3,10 +3,10 @@
 //! `cargo run --example observer --features cluster,wire -- CLUSTER_ID HOST:PORT[,HOST:PORT...]`
 //!
 //! It keeps nothing on disk: each start fetches the latest snapshot and the log after it. A copy needs
-//! `crates/quorum/src/route.rs` and the crate `tracing`.
+//! `crates/quorum/src/net/route.rs` and the crate `tracing`.
 
 #[allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "part of a program")]
-#[path = "../crates/quorum/src/route.rs"]
+#[path = "../crates/quorum/src/net/route.rs"]
 mod route;
 
 use bytes::Bytes;

@@ -1,8 +1,8 @@
 //! A disk in memory, which can lose its power between any two steps of a call, and whose syncs
 //! can fail as those of Linux do.
 
-use super::super::snapshot::{MemoryFile, SnapshotFile};
-use super::super::storage::{Disk, Draft, Identity};
+use super::super::host::snapshot::{MemoryFile, SnapshotFile};
+use super::super::host::storage::{Disk, Draft, Identity};
 use bytes::Bytes;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
 use kafka_coordination::kraft::message::LogBatch;

@@ -5,8 +5,8 @@ pub(crate) mod disk;
 #[path = "state.rs"]
 mod state;
 
+use super::host::storage::{Disk, bootstrap, format, voter_node};
 use super::host::{DEFAULT_FETCH_TIMEOUT_MS, Host, Outcome, Output, Result, Settings};
-use super::storage::{Disk, bootstrap, format, voter_node};
 use bytes::Bytes;
 use disk::MemoryDisk;
 use kafka_coordination::kraft::format::Address;
@@ -94,7 +94,7 @@ pub(crate) enum Input {
     RemoveVoter(RequestId, ReplicaKey),
 }
 
-/// Messages are values here. Between processes they are bytes, as in `crates/quorum/src/server.rs`.
+/// Messages are values here. Between processes they are bytes, as in `crates/quorum/src/server/mod.rs`.
 fn handle(
     host: &mut Host<MemoryDisk, SeededRandom, CheckedState>,
     input: Input,

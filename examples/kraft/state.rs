@@ -2,8 +2,8 @@
 //! applied twice, and a check of the offsets.
 
 use super::super::host::Result;
-use super::super::machine::StateMachine;
-use super::super::snapshot::{SnapshotReader, SnapshotWriter};
+use super::super::host::machine::StateMachine;
+use super::super::host::snapshot::{SnapshotReader, SnapshotWriter};
 use super::super::state_machine;
 use std::ops::Deref;
 

@@ -3,23 +3,6 @@
 //! and `STORAGE_SEED` replays one. `tests/controllers` runs the whole program, and
 //! `crates/quorum/tests` the package that has the same files.
 
-#[cfg(feature = "wire")]
-#[path = "../../crates/quorum/src/bind.rs"]
-mod bind;
-#[cfg(feature = "wire")]
-#[allow(dead_code, reason = "only the package uses all of it")]
-#[path = "../../crates/quorum/src/calls.rs"]
-mod calls;
-#[cfg(feature = "wire")]
-#[allow(dead_code, reason = "only the program is a client")]
-#[path = "../../crates/quorum/src/client.rs"]
-mod client;
-#[cfg(feature = "wire")]
-#[path = "../../crates/quorum/src/connection.rs"]
-mod connection;
-#[cfg(feature = "wire")]
-#[path = "../../crates/quorum/src/describe.rs"]
-mod describe;
 #[allow(dead_code, reason = "only the program calls `main`")]
 #[path = "../../examples/kraft.rs"]
 mod example;
@@ -28,39 +11,13 @@ mod example;
 #[path = "../../crates/quorum/src/files.rs"]
 mod files;
 #[cfg(feature = "wire")]
-#[path = "../../crates/quorum/src/forward.rs"]
-mod forward;
+#[allow(dead_code, unreachable_pub, reason = "only the package uses all of it")]
+#[path = "../../crates/quorum/src/net/mod.rs"]
+mod net;
 #[cfg(feature = "wire")]
 #[allow(dead_code, unreachable_pub, reason = "only the package uses all of it")]
-#[path = "../../crates/quorum/src/guard.rs"]
-mod guard;
-#[cfg(feature = "wire")]
-#[path = "../../crates/quorum/src/listen.rs"]
-mod listen;
-#[cfg(feature = "wire")]
-#[path = "../../crates/quorum/src/lookup.rs"]
-mod lookup;
-#[cfg(feature = "wire")]
-#[path = "../../crates/quorum/src/outbound.rs"]
-mod outbound;
-#[cfg(feature = "wire")]
-#[allow(dead_code, unreachable_pub, reason = "only the package uses all of it")]
-#[path = "../../crates/quorum/src/pending.rs"]
-mod pending;
-#[cfg(feature = "wire")]
-#[path = "../../crates/quorum/src/proposals.rs"]
-mod proposals;
-#[cfg(feature = "wire")]
-#[path = "../../crates/quorum/src/route.rs"]
-mod route;
-#[cfg(feature = "wire")]
-#[allow(dead_code, reason = "only the program calls `run`")]
-#[path = "../../crates/quorum/src/server.rs"]
+#[path = "../../crates/quorum/src/server/mod.rs"]
 mod server;
-#[cfg(feature = "wire")]
-#[allow(unreachable_pub, reason = "the package exports it")]
-#[path = "../../crates/quorum/src/socket.rs"]
-mod socket;
 
 mod background;
 #[cfg(feature = "wire")]
@@ -87,15 +44,11 @@ use crate::damage::{EMPTIED_VOTER, damage};
 use crate::events::without_host_mistakes;
 use crate::seed::storage_seeds;
 use bytes::Bytes;
-#[cfg(feature = "wire")]
-use example::error;
+use example::host::snapshot::SnapshotWriter;
+use example::host::storage::{self, Disk, Draft};
 use example::host::{self, Outcome, Output, Result, Settings};
-#[cfg(feature = "wire")]
-use example::machine;
 use example::simulation::{Input, Quorum, SETTINGS};
-use example::snapshot::{self, SnapshotWriter};
 use example::state_machine::StateMachine;
-use example::storage::{self, Disk, Draft};
 use kafka_coordination::kraft::log::{OffsetAndEpoch, SnapshotHeader};
 use kafka_coordination::kraft::message::Response;
 use kafka_coordination::kraft::voters::{KRaftVersion, VoterSet};
@@ -562,9 +515,9 @@ fn the_records_of_the_bootstrap_checkpoint_are_not_applied() -> Result<()> {
 fn the_guide_prints_the_code_that_runs_here() {
     let unindented = |code: &str| code.lines().map(str::trim).collect::<Vec<_>>().join("\n");
     let example = unindented(concat!(
-        include_str!("../../crates/quorum/src/host.rs"),
-        include_str!("../../crates/quorum/src/server.rs"),
-        include_str!("../../crates/quorum/src/storage.rs"),
+        include_str!("../../crates/quorum/src/host/mod.rs"),
+        include_str!("../../crates/quorum/src/server/mod.rs"),
+        include_str!("../../crates/quorum/src/host/storage.rs"),
     ));
     let blocks = include_str!("../../docs/modules/kraft-host.md").split("```rust\n").skip(1);
     let blocks: Vec<_> = blocks.map(|rest| rest.split_once("```").unwrap().0).collect();

@@ -56,7 +56,7 @@
 mod accept;
 mod api;
 mod args;
-#[path = "../../quorum/src/bind.rs"]
+#[path = "../../quorum/src/net/bind.rs"]
 mod bind;
 mod client;
 #[path = "../../broker/src/net/frame.rs"]
@@ -71,7 +71,7 @@ mod peers;
 #[allow(dead_code, reason = "the broker uses more of this module")]
 #[path = "../../broker/src/random.rs"]
 mod random;
-#[path = "../../quorum/src/route.rs"]
+#[path = "../../quorum/src/net/route.rs"]
 mod route;
 mod self_test;
 mod server;

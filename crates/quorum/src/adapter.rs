@@ -1,8 +1,8 @@
 //! Makes the type of `state_machine.rs` the state machine of a node.
 
 use super::host::Result;
-use super::machine;
-use super::snapshot::{SnapshotReader, SnapshotWriter};
+use super::host::machine;
+use super::host::snapshot::{SnapshotReader, SnapshotWriter};
 use super::state_machine::StateMachine;
 use std::{io, iter};
 

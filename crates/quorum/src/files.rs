@@ -1,8 +1,8 @@
 //! A [`Disk`] in a directory of a Unix file system. Its files are a promised format, which
 //! `docs/modules/kraft-formats.md` describes.
 
-use super::snapshot::SnapshotFile;
-use super::storage::{Disk, Draft, Identity};
+use super::host::snapshot::SnapshotFile;
+use super::host::storage::{Disk, Draft, Identity};
 use bytes::Bytes;
 use kafka_coordination::kraft::log::{MetadataBatches, OffsetAndEpoch};
 use kafka_coordination::kraft::message::LogBatch;

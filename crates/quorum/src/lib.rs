@@ -18,41 +18,21 @@
     reason = "this package has the standard library"
 )]
 
-mod bind;
-mod calls;
-#[allow(dead_code, reason = "only the program sends commands from outside the quorum")]
-mod client;
-mod connection;
-mod delivery;
-mod describe;
-mod error;
 mod files;
-mod flush;
-mod forward;
-mod guard;
 mod host;
-mod listen;
-mod lookup;
-mod machine;
+mod net;
 mod node;
-mod outbound;
-mod pending;
 mod prepare;
-mod proposals;
-mod route;
 mod server;
 mod setup;
-mod snapshot;
-mod socket;
-mod storage;
 
-pub use error::{BoxError, Error, ErrorKind, ProposeError};
-pub use guard::{Guard, GuardedStream};
+pub use host::error::{BoxError, Error, ErrorKind, ProposeError};
+pub use host::machine::{StateMachine, copy_state};
+pub use host::snapshot::{SnapshotReader, SnapshotWriter};
 pub use kafka_coordination::kraft::format::DynamicVoter;
-pub use machine::{StateMachine, copy_state};
+pub use net::guard::{Guard, GuardedStream};
+pub use net::socket::Socket;
 pub use node::{Node, Status};
-pub use pending::Pending;
 pub use prepare::prepare;
+pub use server::pending::Pending;
 pub use setup::{Config, bootstrap, format};
-pub use snapshot::{SnapshotReader, SnapshotWriter};
-pub use socket::Socket;

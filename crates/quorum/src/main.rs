@@ -18,37 +18,18 @@
 #![allow(dead_code, unreachable_pub, reason = "the package exports more than this program calls")]
 
 mod adapter;
-mod bind;
-mod calls;
-mod client;
-mod connection;
-mod delivery;
-mod describe;
-mod error;
 mod files;
-mod flush;
-mod forward;
-mod guard;
 mod host;
-mod listen;
-mod lookup;
-mod machine;
+mod net;
 mod node;
-mod outbound;
-mod pending;
 mod prepare;
-mod proposals;
-mod route;
 mod server;
 mod setup;
-mod snapshot;
-mod socket;
 mod state_machine;
-mod storage;
 
-use client::{Change, Client};
 use host::Result;
 use kafka_coordination::kraft::format::{Address, DynamicVoters};
+use net::client::{Change, Client};
 use node::Node;
 use setup::Config;
 use state_machine::StateMachine;

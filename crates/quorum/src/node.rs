@@ -1,20 +1,20 @@
 //! The handle of a running node, and the start and the end of its threads.
 
-use super::calls::{Goal, Shared, WARNING_INTERVAL, warn_of_stuck_node};
-use super::client::{Change, Client};
-use super::error::{Error, ErrorKind, ProposeError};
 use super::files::FileDisk;
-use super::guard::Gate;
+use super::host::error::{Error, ErrorKind, ProposeError};
+use super::host::machine::{StateMachine, catch_panic};
+use super::host::storage::{Identity, check_not_diverged, dynamic_voter, identity};
 use super::host::{Host, Result};
-use super::listen::{Listeners, accept};
-use super::lookup::{Resolver, look_up};
-use super::machine::{StateMachine, catch_panic};
-use super::pending::Pending;
+use super::net::client::{Change, Client};
+use super::net::guard::Gate;
+use super::net::listen::{Listeners, accept};
+use super::net::lookup::{Resolver, look_up};
 use super::prepare::awaits_bootstrap;
-use super::proposals::MAX_COMMAND_BYTES;
+use super::server::calls::{Goal, Shared, WARNING_INTERVAL, warn_of_stuck_node};
+use super::server::pending::Pending;
+use super::server::proposals::MAX_COMMAND_BYTES;
 use super::server::{Event, MAX_EVENTS, NO_LEADER, Server};
 use super::setup::{Config, new_random, open};
-use super::storage::{Identity, check_not_diverged, dynamic_voter, identity};
 use kafka_coordination::SystemClock;
 use kafka_coordination::kraft::format::{Address, DynamicVoter};
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -4,18 +4,18 @@
 //! gets a bootstrap checkpoint, so two quorums never share a cluster id. It gets it once each listed
 //! node has stored that id, so no second quorum is founded while one of those disks is left.
 
-use super::calls::WARNING_INTERVAL;
-use super::connection::Connection;
-use super::error::{Error, ErrorKind};
 use super::files::FileDisk;
 use super::host::Result;
-use super::listen::{Listeners, accept};
-use super::lookup::look_up;
-use super::pending::lock;
-use super::route::routes;
+use super::host::error::{Error, ErrorKind};
+use super::host::storage::{self, Disk, Identity};
+use super::net::connection::Connection;
+use super::net::listen::{Listeners, accept};
+use super::net::lookup::look_up;
+use super::net::route::routes;
+use super::server::calls::WARNING_INTERVAL;
+use super::server::pending::lock;
 use super::server::{Event, IDENTIFY, MAX_EVENTS};
 use super::setup::{Config, bootstrap_disk, invalid, new_random, open, parse_address};
-use super::storage::{self, Disk, Identity};
 use bytes::Bytes;
 use kafka_coordination::kraft::format::{Address, DynamicVoter};
 use kafka_coordination::kraft::voters::DirectoryId;

@@ -1,12 +1,12 @@
 //! What comes before the start of a node: its directory, and its config.
 
-use super::bind::bind_each;
-use super::error::{Error, ErrorKind};
 use super::files::FileDisk;
-use super::guard::{Gate, Guard};
+use super::host::error::{Error, ErrorKind};
+use super::host::storage;
 use super::host::{DEFAULT_FETCH_TIMEOUT_MS, LISTENER, MAX_FETCH_WAIT_MS, Result, Settings};
-use super::listen::IDLE_TIMEOUT;
-use super::storage;
+use super::net::bind::bind_each;
+use super::net::guard::{Gate, Guard};
+use super::net::listen::IDLE_TIMEOUT;
 use kafka_coordination::kraft::format::{Address, DynamicVoter, DynamicVoters};
 use kafka_coordination::kraft::voters::ListenerName;
 use kafka_coordination::{Clock, SeededRandom, SystemClock};

@@ -20,7 +20,7 @@ impl StateMachine {
     /// for good: respond to an invalid command with an error. A clock, a random number or the order
     /// of a `HashMap` would make the nodes differ, so use only the state and the command.
     ///
-    /// `connection.rs` limits a command to 1 MiB, and a response to 16 MiB.
+    /// `net/connection.rs` limits a command to 1 MiB, and a response to 16 MiB.
     pub(crate) fn apply(&mut self, command: &[u8]) -> Bytes {
         if let Some(name) = command.strip_prefix(b"create ") {
             let is_new = self.topics.insert(Bytes::copy_from_slice(name));

@@ -1,8 +1,8 @@
 //! The flush in the background, and the steps in which a node applies its commands.
 
 use super::example::simulation::{Input, Quorum, SETTINGS};
+use super::host::storage::Disk;
 use super::host::{Outcome, Result, Settings};
-use super::storage::Disk;
 use crate::events::without_host_mistakes;
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::ReplicaRole;

@@ -1,19 +1,19 @@
 //! Proposals on a follower, whose leader is behind a proxy that tampers with forwarded commands.
 
-use super::calls::Shared;
-use super::client::Client;
-use super::error::{ErrorKind, ProposeError};
 use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
 use super::example::state_machine::StateMachine;
-use super::forward::{FORWARD_PREFIX, decode_request};
-use super::guard::Gate;
+use super::host::error::{ErrorKind, ProposeError};
+use super::host::storage::{bootstrap, format, voter_node};
 use super::host::{Host, Result};
-use super::listen::accept;
-use super::lookup::{Resolver, look_up};
-use super::pending::Pending;
+use super::net::client::Client;
+use super::net::forward::{FORWARD_PREFIX, decode_request};
+use super::net::guard::Gate;
+use super::net::listen::accept;
+use super::net::lookup::{Resolver, look_up};
+use super::server::calls::Shared;
+use super::server::pending::Pending;
 use super::server::{Event, Server};
-use super::storage::{bootstrap, format, voter_node};
 use bytes::Bytes;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::voters::VoterSet;

@@ -1,11 +1,11 @@
 //! The addresses that the example listens on. Each test supplies the result of the lookup.
 
-use super::bind::bind_each;
 use super::example::simulation::disk::MemoryDisk;
-use super::guard::Gate;
-use super::listen::accept;
+use super::host::storage::format;
+use super::net::bind::bind_each;
+use super::net::guard::Gate;
+use super::net::listen::accept;
 use super::server::Event;
-use super::storage::format;
 use crate::events::warnings;
 use kafka_coordination::SeededRandom;
 use std::cell::Cell;

@@ -1,9 +1,9 @@
 //! The example's connections, with peers that are silent, slow or wrong.
 
-use super::client::decode_leader;
-use super::connection::Connection;
-use super::guard::Gate;
-use super::route::routes;
+use super::net::client::decode_leader;
+use super::net::connection::Connection;
+use super::net::guard::Gate;
+use super::net::route::routes;
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::thread;

@@ -1,6 +1,6 @@
 //! The rule by which the examples choose among a name's addresses, at times that the tests supply.
 
-use super::route::{Route, is_rejection, routes};
+use super::net::route::{Route, is_rejection, routes};
 use crate::events::events;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::message::{Answer, PartitionAnswer, Response};
@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 #[allow(dead_code, clippy::duplicate_mod, reason = "a table that no other test uses")]
-#[path = "../../../crates/quorum/src/route.rs"]
+#[path = "../../../crates/quorum/src/net/route.rs"]
 mod flooded;
 
 fn local(ports: &[u16]) -> Vec<SocketAddr> {

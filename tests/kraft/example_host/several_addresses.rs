@@ -1,7 +1,7 @@
 //! The example's nodes and its client, behind a name of whose addresses only one is the leader's.
 
 #[allow(dead_code, clippy::duplicate_mod, reason = "this copy calls the `lookup` below")]
-#[path = "../../../crates/quorum/src/client.rs"]
+#[path = "../../../crates/quorum/src/net/client.rs"]
 mod client;
 #[path = "../../support/silent.rs"]
 mod silent;
@@ -9,13 +9,13 @@ mod silent;
 use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
 use super::example::state_machine::StateMachine;
-use super::guard::Gate;
-use super::host::{self, Host, Result};
-use super::listen::accept;
-use super::lookup::Resolver;
+use super::host::storage::{Disk, bootstrap, format, voter_node};
+use super::host::{Host, Result};
+use super::net::guard::Gate;
+use super::net::listen::accept;
+use super::net::lookup::Resolver;
+use super::net::{connection, guard, route};
 use super::server::Server;
-use super::storage::{Disk, bootstrap, format, voter_node};
-use super::{connection, error, guard, route, storage};
 use client::Client;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::voters::VoterSet;

@@ -1,15 +1,15 @@
 //! The example's lookups of names, when they are slow, hang or fail.
 
-use super::client::Client;
 use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
 use super::example::state_machine::StateMachine;
-use super::guard::Gate;
+use super::host::storage::{bootstrap, format, voter_node};
 use super::host::{Host, Result};
-use super::listen::accept;
-use super::lookup::Resolver;
+use super::net::client::Client;
+use super::net::guard::Gate;
+use super::net::listen::accept;
+use super::net::lookup::Resolver;
 use super::server::Server;
-use super::storage::{bootstrap, format, voter_node};
 use crate::events::events;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::voters::VoterSet;

@@ -1,10 +1,10 @@
 //! When a node makes and deletes snapshots, and what it takes for a whole one.
 
-use super::example::machine::{self, StateMachine};
 use super::example::simulation::{Input, Quorum, SETTINGS};
+use super::host::machine::{self, StateMachine};
+use super::host::snapshot::{MemoryFile, SnapshotFile, SnapshotReader, SnapshotWriter, check};
+use super::host::storage::Disk;
 use super::host::{Result, Settings};
-use super::snapshot::{MemoryFile, SnapshotFile, SnapshotReader, SnapshotWriter, check};
-use super::storage::Disk;
 use bytes::Bytes;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{self, SnapshotHeader, decode_log_batches};

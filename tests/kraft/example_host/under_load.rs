@@ -1,16 +1,16 @@
 //! The example's loop, with many commands that wait for it, and with large batches.
 
-use super::client::{COMMAND_PREFIX, encode_outcome};
-use super::connection::MAX_REQUEST_BYTES;
 use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
 use super::example::state_machine::StateMachine;
-use super::guard::Gate;
+use super::host::storage::{Disk, bootstrap, format, voter_node};
 use super::host::{Host, Outcome, Result, Settings};
-use super::listen::accept;
-use super::lookup::{Resolver, look_up};
+use super::net::client::{COMMAND_PREFIX, encode_outcome};
+use super::net::connection::MAX_REQUEST_BYTES;
+use super::net::guard::Gate;
+use super::net::listen::accept;
+use super::net::lookup::{Resolver, look_up};
 use super::server::{Event, Server};
-use super::storage::{Disk, bootstrap, format, voter_node};
 use crate::events::without_host_mistakes;
 use bytes::Bytes;
 use kafka_coordination::kraft::log::{decode_log_batches, encode_data_batch};

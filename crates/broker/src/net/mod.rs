@@ -6,7 +6,7 @@
 pub(crate) mod accept;
 mod address_limits;
 mod admission;
-#[path = "../../../quorum/src/bind.rs"]
+#[path = "../../../quorum/src/net/bind.rs"]
 mod bind;
 mod bound_socket;
 mod connections;
@@ -17,7 +17,7 @@ mod listeners;
 pub(crate) mod lookup;
 pub(crate) mod memory_pool;
 mod reconfiguration;
-#[path = "../../../quorum/src/route.rs"]
+#[path = "../../../quorum/src/net/route.rs"]
 pub(crate) mod route;
 pub(crate) mod sasl;
 pub(crate) mod server;

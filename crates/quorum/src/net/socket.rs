@@ -1,7 +1,7 @@
 //! A TCP connection with a deadline. A peer that has lost its power closes no connection, and a
 //! socket without a timeout would wait for it for ever.
 
-use super::pending::lock;
+use super::super::server::pending::lock;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::sync::{Arc, Mutex, Weak};

@@ -1,7 +1,7 @@
 //! Lookups of names. One takes five seconds if the first name server is dead, and none can be
 //! cancelled. No address is cached, since that of a pod changes.
 
-use super::pending::lock;
+use super::super::server::pending::lock;
 use kafka_coordination::kraft::format::Address;
 use std::collections::HashMap;
 use std::io;

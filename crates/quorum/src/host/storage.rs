@@ -1,8 +1,8 @@
 //! What a node stores: the [`Disk`], how a new one is set up, and how a node recovers from it.
 
 use super::error::{BoxError, Error, ErrorKind};
-use super::host::{LISTENER, Result};
 use super::snapshot::{self, SnapshotFile, SnapshotWriter};
+use super::{LISTENER, Result};
 use bytes::Bytes;
 use kafka_coordination::kraft::format::{Address, DynamicVoter};
 use kafka_coordination::kraft::log::{OffsetAndEpoch, SnapshotHeader, decode_log_batches};

@@ -1,14 +1,14 @@
 //! The frame in which a follower forwards its proposals to the leader, and the follower's side of it.
 //! `docs/modules/kraft-formats.md` has its bytes.
 
-use super::calls::Shared;
+use super::super::host::error::{Error, ErrorKind};
+use super::super::host::{Outcome, Result};
+use super::super::server::calls::Shared;
+use super::super::server::proposals::{MAX_BATCH_COMMANDS, MAX_COMMAND_BYTES};
 use super::client::COMMIT_TIMEOUTS;
 use super::connection::Connection;
-use super::error::{Error, ErrorKind};
-use super::host::{Outcome, Result};
 use super::listen::IDLE_TIMEOUT;
 use super::outbound::Peers;
-use super::proposals::{MAX_BATCH_COMMANDS, MAX_COMMAND_BYTES};
 use super::route::routes;
 use bytes::{Buf, BufMut, Bytes};
 use std::io;

@@ -1,8 +1,8 @@
 //! The requests that change nothing, and that a replica leaves to its host.
 
+use super::super::host::Result;
+use super::super::host::storage::dynamic_voter;
 use super::client::{CONTROLLERS, DESCRIBE};
-use super::host::Result;
-use super::storage::dynamic_voter;
 use bytes::Bytes;
 use kafka_coordination::kraft::{DescribeVersion, Replica, ReplicaRole};
 use kafka_coordination::wire::kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;

@@ -1,13 +1,13 @@
 //! The clients of a quorum: one sends commands, and one lists and changes the voters.
 //! `docs/modules/kraft-formats.md` describes their frames.
 
+use super::super::host::error::{Error, ErrorKind};
+use super::super::host::storage::voter_node;
+use super::super::host::{DEFAULT_FETCH_TIMEOUT_MS, Outcome, Result};
 use super::connection::{Connection, MAX_REQUEST_BYTES};
-use super::error::{Error, ErrorKind};
 use super::guard::Gate;
-use super::host::{DEFAULT_FETCH_TIMEOUT_MS, Outcome, Result};
 use super::lookup::look_up;
 use super::route::{Route, routes};
-use super::storage::voter_node;
 use bytes::{Buf, Bytes, BytesMut};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::format::{Address, DynamicVoter};

@@ -1,26 +1,30 @@
 //! A running node. One thread owns the [`Host`], and the threads of the connections send it events.
 
-use super::calls::{Progress, Shared, Throttle, WARNING_INTERVAL};
-use super::client::{COMMAND_PREFIX, encode_outcome};
-use super::connection::Connection;
-use super::describe;
-use super::error::BoxError;
-use super::forward::{self, FORWARD_PREFIX, Leader, Link, RETRY_PAUSE};
-use super::guard::Gate;
+pub(crate) mod calls;
+pub(crate) mod pending;
+pub(crate) mod proposals;
+
+use super::host::error::BoxError;
+use super::host::machine::StateMachine;
+use super::host::storage::Disk;
 use super::host::{Host, LISTENER, Outcome, Output, Result};
-use super::lookup::Resolver;
-use super::machine::StateMachine;
-use super::outbound::{Called, Peers, Workers};
-use super::proposals::Key;
-use super::route::is_rejection;
-use super::storage::Disk;
+use super::net::client::{COMMAND_PREFIX, encode_outcome};
+use super::net::connection::Connection;
+use super::net::describe;
+use super::net::forward::{self, FORWARD_PREFIX, Leader, Link, RETRY_PAUSE};
+use super::net::guard::Gate;
+use super::net::lookup::Resolver;
+use super::net::outbound::{Called, Peers, Workers};
+use super::net::route::is_rejection;
 use bytes::Bytes;
+use calls::{Progress, Shared, Throttle, WARNING_INTERVAL};
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::message::{Node, Request, Response};
 use kafka_coordination::kraft::voters::ListenerName;
 use kafka_coordination::kraft::{Correlation, ReplicaRole};
 use kafka_coordination::wire::kraft::{Received, ReplyTo};
 use kafka_coordination::{Clock, ErrorCode, RequestId, SeededRandom, SystemClock};
+use proposals::Key;
 use std::collections::{BTreeMap, HashMap};
 use std::mem::take;
 use std::sync::mpsc::{Receiver, Sender, SyncSender};

@@ -1,16 +1,17 @@
 //! The host of a `Replica`. It executes the replica's effects on a [`Disk`] and the state machine,
 //! and leaves the messages in its outputs. `docs/modules/kraft-host.md` explains each step.
 
-use super::delivery::{Delivery, Step};
-use super::error::{BoxError, Error, ErrorKind};
-use super::flush::Flushes;
-use super::machine::{self, StateMachine};
-use super::snapshot::{self, SnapshotFile, SnapshotWriter};
-use super::storage::{
-    DIVERGED, Disk, Draft, Identity, check_not_diverged, discard, identity,
-    lower_synced_end_offset, read_batches, recover, sync, voter_node,
-};
+pub(crate) mod delivery;
+pub(crate) mod error;
+mod flush;
+pub(crate) mod machine;
+pub(crate) mod snapshot;
+pub(crate) mod storage;
+
 use bytes::Bytes;
+use delivery::{Delivery, Step};
+use error::{BoxError, Error, ErrorKind};
+use flush::Flushes;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::log::{ControlRecord, OffsetAndEpoch, encode_log_batch};
 use kafka_coordination::kraft::message::{Answer, FetchedSnapshot, Node, Request, Response};
@@ -20,9 +21,15 @@ use kafka_coordination::kraft::{
     Reply,
 };
 use kafka_coordination::{Clock, ErrorCode, Monotonic, Random, RequestId};
+use machine::StateMachine;
+use snapshot::{SnapshotFile, SnapshotWriter};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use storage::{
+    DIVERGED, Disk, Draft, Identity, check_not_diverged, discard, identity,
+    lower_synced_end_offset, read_batches, recover, sync, voter_node,
+};
 
 pub(crate) type Result<T, E = BoxError> = std::result::Result<T, E>;
 

@@ -1,7 +1,7 @@
 //! An outbound connection. It has one open request at a time, so its responses keep their order.
 
+use super::super::host::{LISTENER, Result};
 use super::guard::{Frames, Gate};
-use super::host::{LISTENER, Result};
 use super::route::Route;
 use super::socket::time_left;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use std::net::TcpStream;
 use std::time::Instant;
 
 /// A command must fit into a batch, or each node rejects it. So keep this well below
-/// `max_batch_bytes` in `host.rs`.
+/// `max_batch_bytes` in `host/mod.rs`.
 pub(crate) const MAX_REQUEST_BYTES: u32 = 1 << 20;
 /// A response has at least one whole batch. A log that was written with the default of
 /// `max_batch_bytes` has batches of up to 8 MiB.

@@ -3,7 +3,7 @@
 //! The thread of the host can hang in the disk or in the state machine. So it never holds this lock
 //! while it calls them, and another thread keeps the time limits.
 
-use super::error::{Error, ErrorKind};
+use super::super::host::error::{Error, ErrorKind};
 use super::pending::{Pending, Promise, lock};
 use super::proposals::{Key, Proposals};
 use kafka_coordination::kraft::voters::VoterSet;

@@ -1,12 +1,12 @@
 //! The outbound requests of a node. Each open one has a thread, so a slow peer delays no other.
 
+use super::super::host::Result;
+use super::super::server::Event;
+use super::super::server::pending::lock;
 use super::connection::Connection;
 use super::guard::Gate;
-use super::host::Result;
 use super::lookup::Resolver;
-use super::pending::lock;
 use super::route::{is_rejection, routes};
-use super::server::Event;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::message::{Request, Response};
 use std::sync::mpsc::{self, Sender, SyncSender};

@@ -1,11 +1,11 @@
 //! Frames on a connection that the host's guard has wrapped. A frame is its length, in four bytes and
 //! big-endian, and then that many bytes. Each byte that a node sends or receives passes through here.
 
-use super::calls::Throttle;
-use super::error::BoxError;
-use super::host::Result;
-use super::machine::catch_panic;
-use super::pending::lock;
+use super::super::host::Result;
+use super::super::host::error::BoxError;
+use super::super::host::machine::catch_panic;
+use super::super::server::calls::Throttle;
+use super::super::server::pending::lock;
 use super::socket::{Limit, Socket};
 use bytes::Bytes;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};

@@ -3,8 +3,8 @@
 //! A proposal is *queued* while no leader can have its command: before it is sent, and after a
 //! rejection. Only a queued proposal is sent, and only a queued one fails as not applied.
 
-use super::error::{Error, ErrorKind, ProposeError};
-use super::host::Outcome;
+use super::super::host::Outcome;
+use super::super::host::error::{Error, ErrorKind, ProposeError};
 use super::pending::Promise;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};

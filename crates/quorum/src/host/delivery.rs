@@ -1,6 +1,6 @@
 //! The committed records of one `Deliver`, which the host applies one at a time.
 
-use super::host::Result;
+use super::Result;
 use super::storage::{Disk, read_batches};
 use bytes::Bytes;
 use kafka_coordination::kraft::log::OffsetAndEpoch;

@@ -1,13 +1,13 @@
 //! The inbound connections of a node. Each has a thread, which passes its requests on as events.
 
-use super::calls::Throttle;
+use super::super::host::{Outcome, Result};
+use super::super::server::Event;
+use super::super::server::calls::Throttle;
+use super::super::server::pending::lock;
 use super::client::{COMMAND_PREFIX, encode_outcome};
 use super::connection::MAX_REQUEST_BYTES;
 use super::forward::{FORWARD_PREFIX, MAX_FORWARD_BYTES};
 use super::guard::Gate;
-use super::host::{Outcome, Result};
-use super::pending::lock;
-use super::server::Event;
 use std::collections::HashMap;
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
