@@ -386,12 +386,13 @@ fn start<S: StateMachine>(config: &Config, state: S) -> Result<(Running<S>, Hand
     host.disk.flush_in_background(move || drop(wake.try_send(Event::Wake)))?;
     let gate = config.gate.clone();
     let resolver = Resolver::new(Box::new(look_up));
-    let server = Server::new(host, clock, events.clone(), resolver, gate.clone());
+    let Config { fetch_timeout, max_open_proposals, .. } = *config;
+    let server =
+        Server::new(host, clock, events.clone(), resolver, gate.clone(), max_open_proposals);
     let listeners = accept(listeners, config.connection_limits(), events.clone(), gate.clone())?;
     let (shared, timer) = (Arc::clone(&server.shared), Arc::clone(&server.shared));
     // This comes last, since only the end of a node that has started ends that thread.
     thread::Builder::new().name("quorum-timer".into()).spawn(move || timer.keep_time_limits())?;
-    let Config { fetch_timeout, max_open_proposals, .. } = *config;
     let handle =
         Handle { shared, events, identity, nodes, gate, fetch_timeout, max_open_proposals };
     Ok((Running { _listeners: listeners, inbox, server }, handle))

@@ -52,7 +52,8 @@ impl Node {
             let host = Host::start(SETTINGS, &[proxy], state, disk, random, &clock)?;
             let (events, inbox) = mpsc::sync_channel(100);
             let resolver = Resolver::new(Box::new(look_up));
-            let mut server = Server::new(host, clock, events.clone(), resolver, Gate::default());
+            let mut server =
+                Server::new(host, clock, events.clone(), resolver, Gate::default(), usize::MAX);
             let _listeners = accept(vec![listener], (100, 0), events.clone(), Gate::default())?;
             let (shared, timer) = (Arc::clone(&server.shared), Arc::clone(&server.shared));
             thread::spawn(move || timer.keep_time_limits());

@@ -75,7 +75,8 @@ impl Node {
             let host = Host::start(SETTINGS, &[name], state, disk.clone(), random, &clock)?;
             let (events, inbox) = mpsc::sync_channel(1);
             let resolver = Resolver::new(Box::new(lookup::look_up));
-            let mut server = Server::new(host, clock, events.clone(), resolver, Gate::default());
+            let mut server =
+                Server::new(host, clock, events.clone(), resolver, Gate::default(), usize::MAX);
             let _listeners = accept(vec![listener], (100, 0), events, Gate::default())?;
             loop {
                 server.turn(&inbox)?;

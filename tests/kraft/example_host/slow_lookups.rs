@@ -47,7 +47,8 @@ fn run_voter(
         Ok(local(to.port))
     }));
     let (events, inbox) = mpsc::sync_channel(1);
-    let mut server = Server::new(host, clock, events.clone(), resolver, Gate::default());
+    let mut server =
+        Server::new(host, clock, events.clone(), resolver, Gate::default(), usize::MAX);
     let _listeners = accept(vec![listener], (100, 0), events, Gate::default())?;
     while !is_done.load(Ordering::Relaxed) {
         server.turn(&inbox)?;

@@ -40,7 +40,14 @@ fn start(
     let settings = Settings { append_linger_ms: 0, records_per_snapshot: u32::MAX, ..SETTINGS };
     let (state, random) = (StateMachine::default(), SeededRandom::new(0));
     let host = Host::start(settings, &[voter.parse()?], state, disk.clone(), random, &clock)?;
-    Ok(Server::new(host, clock, events, Resolver::new(Box::new(look_up)), Gate::default()))
+    Ok(Server::new(
+        host,
+        clock,
+        events,
+        Resolver::new(Box::new(look_up)),
+        Gate::default(),
+        usize::MAX,
+    ))
 }
 
 fn largest_batch_bytes(disk: &MemoryDisk) -> usize {

@@ -11,7 +11,7 @@ pub(crate) struct Delivery {
     from: i64,
     pub(crate) to: i64,
     /// The offset of the first of `commands`.
-    next_offset: i64,
+    pub(crate) next_offset: i64,
     /// The rest of the current batch.
     commands: vec::IntoIter<Bytes>,
     /// The end offset and the epoch of that batch.

@@ -196,6 +196,14 @@ impl<D: Disk, R: Random, S: StateMachine> Host<D, R, S> {
         (committed - self.applied.offset).max(0)
     }
 
+    /// How many commands wait for `state`: committed ones, or on a leader all that it has taken. Unlike
+    /// `lag`, it falls within a batch too.
+    pub(crate) fn backlog(&self) -> usize {
+        let next = self.delivery.as_ref().map_or(self.applied.offset, |it| it.next_offset);
+        let committed = self.replica.log().high_watermark() - next;
+        self.commands.len().max(committed.try_into().unwrap_or(0))
+    }
+
     /// Returns what is wrong with the snapshot that this response completes, if that is damaged.
     pub(crate) fn handle_response(
         &mut self,

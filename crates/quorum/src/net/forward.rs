@@ -154,16 +154,17 @@ pub(crate) fn forward(
             shared.with(|calls| calls.proposals.obstacle = obstacle);
             pause
         })?;
-    let (keys, commands) = shared.with(|calls| calls.proposals.take_batch());
+    let (keys, commands) = shared.with(|calls| calls.proposals.take_forwarded());
     // A dead connection delays the next batch, so the wait is long only if a caller waits too. A leader
     // closes the connection after `IDLE_TIMEOUT`.
     let awaited = keys.iter().max().map(|key| key.0.saturating_duration_since(Instant::now()));
     let timeout = awaited.unwrap_or_default().max(peers.timeout * COMMIT_TIMEOUTS);
     match link.exchange(peers, &commands, timeout.min(IDLE_TIMEOUT)) {
         Ok(outcomes) => {
-            let has_rejection = shared.with(|calls| calls.proposals.finish(&keys, outcomes));
+            let is_rejected =
+                shared.with(|calls| calls.proposals.finish_forwarded(&keys, outcomes));
             // Behind a load balancer, only a new connection can reach another node.
-            if has_rejection { Err(RETRY_PAUSE) } else { Ok(link) }
+            if is_rejected { Err(RETRY_PAUSE) } else { Ok(link) }
         }
         // The leader may have appended the commands, so they are never sent again.
         Err(error) => {

@@ -1,5 +1,6 @@
 //! A running node. One thread owns the [`Host`], and the threads of the connections send it events.
 
+mod backlog;
 pub(crate) mod calls;
 pub(crate) mod pending;
 pub(crate) mod proposals;
@@ -16,6 +17,7 @@ use super::net::guard::Gate;
 use super::net::lookup::Resolver;
 use super::net::outbound::{Called, Peers, Workers};
 use super::net::route::is_rejection;
+use backlog::Backlog;
 use bytes::Bytes;
 use calls::{Progress, Shared, Throttle, WARNING_INTERVAL};
 use kafka_coordination::kraft::format::Address;
@@ -118,6 +120,7 @@ pub(crate) struct Server<D, S> {
     /// No proposal is sent before this time.
     retry_at: Option<Instant>,
     is_shutting_down: bool,
+    backlog: Backlog,
 }
 
 impl<D: Disk, S: StateMachine> Server<D, S> {
@@ -128,6 +131,7 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         events: SyncSender<Event>,
         resolver: Resolver,
         gate: Gate,
+        max_open_proposals: usize,
     ) -> Self {
         let config = host.replica.config();
         let timeout = Duration::from_millis(config.request_timeout_ms.into());
@@ -149,6 +153,7 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
             fetched_at: Instant::now(),
             retry_at: None,
             is_shutting_down: false,
+            backlog: Backlog::new(timeout, max_open_proposals),
         }
     }
 
@@ -188,6 +193,7 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         self.send_outputs()?;
         self.report();
         self.warn_without_leader();
+        self.resign_if_replaying();
         self.send_proposals();
         let timeout = self.time_to_next_turn();
         let first = self.shared.while_idle(|| inbox.recv_timeout(timeout));
@@ -203,14 +209,37 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         // A flush may have finished while the inbox was full.
         self.host.execute_effects(&self.clock)?;
         self.send_outputs()?;
-        let end = Instant::now() + SLICE;
+        self.run_slice()
+    }
+
+    fn run_slice(&mut self) -> Result<()> {
+        let began_at = Instant::now();
+        let mut step_count = 0;
         while self.host.has_steps() {
             self.host.step(&self.clock)?;
-            if Instant::now() >= end {
+            step_count += 1;
+            if began_at.elapsed() >= SLICE {
                 break;
             }
         }
+        if step_count > 0 {
+            self.backlog.add_slice(began_at.elapsed(), step_count);
+        }
         Ok(())
+    }
+
+    /// A new leader takes no command before it has applied all older ones. A lone voter has no successor.
+    fn resign_if_replaying(&mut self) {
+        let replica = &self.host.replica;
+        let is_replaying_leader = replica.role() == ReplicaRole::Leader
+            && !leads(&self.host)
+            && self.host.backlog() > 0
+            && replica.control_log().voters().len() > 1;
+        if self.backlog.must_resign(is_replaying_leader) {
+            let epoch = replica.epoch();
+            let resigned = self.host.replica.resign(epoch, self.clock.monotonic());
+            debug_assert!(resigned.is_ok(), "the replica leads this epoch");
+        }
     }
 
     fn time_to_next_turn(&self) -> Duration {
@@ -260,7 +289,9 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
             return;
         }
         if leads(&self.host) {
-            let (keys, commands) = self.shared.with(|calls| calls.proposals.take_batch());
+            let share = self.backlog.own_share(self.host.backlog());
+            let (keys, commands) = self.shared.with(|calls| calls.proposals.take_batch(share));
+            self.backlog.own_count += keys.len();
             self.submit(Origin::Proposals(keys), commands);
         } else if self.following.is_some() {
             self.forward();
@@ -302,10 +333,11 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
 
     fn submit(&mut self, origin: Origin, commands: Vec<Bytes>) {
         let (first_id, now) = (self.next_id, self.clock.monotonic());
+        let share = if self.is_shutting_down { 0 } else { self.backlog.share(self.host.backlog()) };
         let mut outcomes = Vec::new();
         for command in commands {
             let id = self.new_id();
-            let offset = if self.is_shutting_down {
+            let offset = if outcomes.len() >= share {
                 self.host.outputs.push(Output::Outcome(id, Outcome::Rejected));
                 None
             } else {
@@ -347,6 +379,7 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
                 Err(error) => self.warn_of_no_response(&*error),
             },
             Origin::Proposals(keys) => {
+                self.backlog.own_count -= keys.len();
                 if self.shared.with(|calls| calls.proposals.finish(&keys, outcomes)) {
                     self.retry_at = Some(Instant::now() + RETRY_PAUSE);
                 }
@@ -505,7 +538,10 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         let idle = self.idle_connections.remove(&to);
         let peers = Arc::clone(&self.peers);
         let is_paused = self.paused_peer.take_if(|peer| *peer == to).is_some();
-        let pause = if is_paused { peers.timeout / 4 } else { Duration::ZERO };
+        let mut pause = if is_paused { peers.timeout / 4 } else { Duration::ZERO };
+        if matches!(&request, Request::Vote(it) if it.is_pre_vote) {
+            pause = pause.max(self.backlog.pre_vote_pause(self.host.backlog()));
+        }
         let started = self.workers.run(move || {
             thread::sleep(pause);
             let result = peers.call(&to, &request, idle);

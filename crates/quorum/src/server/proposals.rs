@@ -28,6 +28,9 @@ pub(crate) struct Proposals {
     committed: BTreeSet<(i64, Key)>,
     /// Why the queued ones are not sent.
     pub(crate) obstacle: String,
+    /// The most commands of the next forwarded batch. A sent one that times out is unknown, even if
+    /// the leader rejects it, so those that the leader would reject have to wait here.
+    forward_limit: usize,
     /// The callers whose results are there.
     pub(crate) wakers: Vec<Waker>,
 }
@@ -46,6 +49,7 @@ impl Proposals {
             queued: BTreeMap::new(),
             committed: BTreeSet::new(),
             obstacle: SLOW.into(),
+            forward_limit: MAX_BATCH_COMMANDS,
             wakers: Vec::new(),
         }
     }
@@ -73,11 +77,11 @@ impl Proposals {
     }
 
     /// The oldest queued commands, which count as sent from now on. Pass their outcomes to `finish`.
-    pub(crate) fn take_batch(&mut self) -> (Vec<Key>, Vec<Bytes>) {
+    pub(crate) fn take_batch(&mut self, limit: usize) -> (Vec<Key>, Vec<Bytes>) {
         self.expire(Instant::now());
         SLOW.clone_into(&mut self.obstacle);
         let (mut keys, mut commands, mut bytes) = (Vec::new(), Vec::new(), 0);
-        while keys.len() < MAX_BATCH_COMMANDS
+        while keys.len() < limit.min(MAX_BATCH_COMMANDS)
             && let Some(first) = self.queued.first_entry()
             && let Some(Proposal { command, .. }) = self.open.get(first.get())
             && bytes + command.len() <= MAX_COMMAND_BYTES
@@ -87,6 +91,19 @@ impl Proposals {
             keys.push(first.remove());
         }
         (keys, commands)
+    }
+
+    /// Like `take_batch`. Pass the outcomes to `finish_forwarded`.
+    pub(crate) fn take_forwarded(&mut self) -> (Vec<Key>, Vec<Bytes>) {
+        self.take_batch(self.forward_limit)
+    }
+
+    /// Like `finish`, but returns whether all were rejected.
+    pub(crate) fn finish_forwarded(&mut self, keys: &[Key], outcomes: Vec<(Outcome, i64)>) -> bool {
+        let taken_count = outcomes.iter().filter(|it| it.0 != Outcome::Rejected).count();
+        let limit = if taken_count < keys.len() { taken_count } else { self.forward_limit * 2 };
+        self.forward_limit = limit.clamp(1, MAX_BATCH_COMMANDS);
+        self.finish(keys, outcomes) && taken_count == 0
     }
 
     /// Takes the outcome and the offset of each sent command. Returns whether one was rejected.

@@ -159,6 +159,11 @@ impl Cluster {
         Ok((nodes, logs))
     }
 
+    /// The size of the first segment.
+    pub(crate) fn log_size(&self, id: usize) -> u64 {
+        fs::metadata(self.directory(id).join(format!("{:020}.log", 0))).map_or(0, |it| it.len())
+    }
+
     pub(crate) fn has_snapshot(&self, id: usize) -> bool {
         let mut names = fs::read_dir(self.directory(id)).unwrap().map(|it| it.unwrap().file_name());
         names.any(|name| {
