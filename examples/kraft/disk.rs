@@ -29,6 +29,8 @@ pub(crate) struct Content {
     pub(crate) is_slow: bool,
     /// The log begins a segment at each offset that is a multiple of this.
     pub(crate) segment_records: i64,
+    /// Makes the file of each draft.
+    pub(crate) new_draft: fn() -> Arc<dyn SnapshotFile>,
     flush: Option<Flush>,
     has_failed: bool,
     has_failed_sync: bool,
@@ -89,6 +91,7 @@ impl MemoryDisk {
             fails_at: Box::new(|_| false),
             is_slow: false,
             segment_records: i64::MAX,
+            new_draft: || Arc::new(MemoryFile::default()),
             flush: None,
             has_failed: false,
             has_failed_sync: false,
@@ -308,7 +311,7 @@ impl Disk for MemoryDisk {
 
     fn create_draft(&mut self, _: Draft) -> io::Result<Arc<dyn SnapshotFile>> {
         self.step("create a draft")?;
-        Ok(Arc::new(MemoryFile::default()))
+        Ok((self.0.borrow().new_draft)())
     }
 
     fn store_snapshot(

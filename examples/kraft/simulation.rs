@@ -107,7 +107,7 @@ fn handle(
             replica.handle_request(id, CLUSTER_ID, &request, size, random, now);
         }
         Input::Response(correlation, response) => {
-            host.handle_response(correlation, response, now).map_or(Ok(()), Err)?;
+            host.handle_response(correlation, response, now)?.map_or(Ok(()), Err)?;
         }
         Input::Timeout => replica.handle_timeout(random, now),
         Input::Step => host.step(clock)?,

@@ -21,9 +21,9 @@ const IDENTITY: &str = "identity";
 const ELECTION: &str = "quorum-state";
 const DIVERGED: &str = "diverged";
 const SYNCED_END_OFFSET: &str = "synced-end-offset";
-const TEMPORARY: &str = "temporary";
+const TEMPORARY: &str = Draft::Own.file_name();
 /// Each vote rewrites `TEMPORARY`, also during a download.
-const DOWNLOAD: &str = "quorum-snapshot-download";
+const DOWNLOAD: &str = Draft::Download.file_name();
 /// The next batch starts a new segment once the last one has this size.
 const SEGMENT_BYTES: u64 = 8 << 20;
 /// Only a snapshot can be larger. The rest of any other file is not read.
@@ -390,7 +390,7 @@ impl Disk for FileDisk {
     }
 
     fn create_draft(&mut self, draft: Draft) -> io::Result<Arc<dyn SnapshotFile>> {
-        Ok(Arc::new(self.create_file(draft_name(draft))?))
+        Ok(Arc::new(self.create_file(draft.file_name())?))
     }
 
     fn store_snapshot(
@@ -400,7 +400,7 @@ impl Disk for FileDisk {
         file: Arc<dyn SnapshotFile>,
     ) -> io::Result<()> {
         let name = snapshot_name(id);
-        self.sync_and_rename(&*file, draft_name(draft), &name)?;
+        self.sync_and_rename(&*file, draft.file_name(), &name)?;
         // Its descriptor may be the only one that is left.
         drop(file);
         self.open_snapshot(id, &name)
@@ -467,13 +467,6 @@ fn failed(what: impl Display, error: &io::Error) -> io::Error {
 
 fn no_flusher() -> io::Error {
     io::Error::other("the thread of the flushes has ended")
-}
-
-const fn draft_name(draft: Draft) -> &'static str {
-    match draft {
-        Draft::Own => TEMPORARY,
-        Draft::Download => DOWNLOAD,
-    }
 }
 
 fn invalid(what: &str, error: impl Display) -> io::Error {

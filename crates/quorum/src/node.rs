@@ -124,7 +124,8 @@ impl Node {
     ///
     /// While no leader takes the command, the node tries again until `timeout`. It never repeats a
     /// command that a leader may have taken. Proposals that are open at the same time can be
-    /// applied in any order.
+    /// applied in any order. A command that this node has forwarded ends as unknown if the leader
+    /// does not respond for a minute, whatever `timeout` is.
     pub fn propose(
         &self,
         command: impl Into<Vec<u8>>,
@@ -191,7 +192,7 @@ impl Node {
     /// After any other error, the change may still take effect, and you can repeat the call.
     pub fn add_voter(&self, voter: &DynamicVoter, timeout: Duration) -> Pending<Result<(), Error>> {
         let change = Change::Add(voter.clone());
-        self.change_voters(CHANGE_TIMED_OUT, timeout, move |ensure| ensure(change))
+        self.change_voters(Goal::VoterChange, timeout, move |ensure| ensure(change))
     }
 
     /// Waits until this node has [caught up](Self::caught_up), and makes it a voter unless it is one.
@@ -203,11 +204,9 @@ impl Node {
     ///
     /// After an error, a change may still take effect, and you can repeat the call.
     pub fn become_voter(&self, timeout: Duration) -> Pending<Result<(), Error>> {
-        let caught_up = self.caught_up(timeout);
         let shared = Arc::clone(&self.0.shared);
         let local = self.0.identity.node.clone();
-        self.change_voters(&not_caught_up(), timeout, move |ensure| {
-            caught_up.wait()?;
+        self.change_voters(Goal::OwnVote, timeout, move |ensure| {
             let voters = shared.with(|calls| calls.progress.voters.clone());
             if let Some(former) = voters.get(local.node_id()).map(dynamic_voter).transpose()?
                 && former.directory_id() != local.directory_id()
@@ -232,21 +231,22 @@ impl Node {
         timeout: Duration,
     ) -> Pending<Result<(), Error>> {
         let change = Change::Remove(voter.clone());
-        self.change_voters(CHANGE_TIMED_OUT, timeout, move |ensure| ensure(change))
+        self.change_voters(Goal::VoterChange, timeout, move |ensure| ensure(change))
     }
 
-    /// Runs `changes` on a thread, with a function that makes one change. `obstacle` is the text of a
-    /// timeout before the first.
+    /// Runs `changes` on a thread, with a function that makes one change.
     fn change_voters(
         &self,
-        obstacle: &str,
+        goal: Goal,
         timeout: Duration,
         changes: impl FnOnce(&dyn Fn(Change) -> Result<()>) -> Result<()> + Send + 'static,
     ) -> Pending<Result<(), Error>> {
         let Handle { shared, identity: Identity { cluster_id, node }, nodes, .. } = &*self.0;
+        let obstacle =
+            if goal == Goal::OwnVote { not_caught_up() } else { CHANGE_TIMED_OUT.into() };
         let (key, pending) = shared.with(|calls| {
             let key = calls.new_key(timeout);
-            (key, calls.wait_for(Goal::VoterChange, key, obstacle))
+            (key, calls.wait_for(goal, key, &obstacle))
         });
         // This node can name a leader that is not among the nodes of its config.
         let local = Address { host: node.host().into(), port: node.port() };
@@ -254,7 +254,7 @@ impl Node {
         let (cluster_id, threads) = (cluster_id.clone(), Arc::clone(shared));
         let gate = self.0.gate.clone();
         let fetch_timeout = self.0.fetch_timeout;
-        let spawned = thread::Builder::new().name("quorum-voters".into()).spawn(move || {
+        let run = move || {
             let goes_on = |reasons: &str| {
                 let text = format!("{CHANGE_TIMED_OUT}\n{reasons}");
                 threads.with(|calls| calls.explain(key, text.trim_end().into()))
@@ -264,9 +264,17 @@ impl Node {
                 if goes_on("") { client.ensure(&change) } else { Err("the call has ended".into()) }
             });
             threads.with(|calls| calls.finish(key, result.map_err(Error::from_boxed)));
-        });
-        if let Err(error) = spawned {
-            shared.with(|calls| calls.finish(key, Err(Error::from_boxed(error.into()))));
+        };
+        let starter = Arc::clone(shared);
+        let start = move || {
+            if let Err(error) = thread::Builder::new().name("quorum-voters".into()).spawn(run) {
+                starter.with(|calls| calls.finish(key, Err(Error::from_boxed(error.into()))));
+            }
+        };
+        if goal == Goal::OwnVote {
+            shared.with(|calls| calls.defer(key, Box::new(start)));
+        } else {
+            start();
         }
         pending
     }

@@ -34,6 +34,9 @@ const ROUND_PAUSE: Duration = Duration::from_millis(200);
 /// and none is formatted, they become the voters of a new quorum, whose cluster id is `name`, a dot
 /// and a random part. So **each list must name all voters**, or its nodes can found a second quorum.
 ///
+/// The node with the lowest id returns only once the others have called `Node::start`. So each node
+/// must go on to that call without waiting for the `prepare` of another.
+///
 /// The call can outlast `timeout` by one request to each listed node.
 ///
 /// # Errors

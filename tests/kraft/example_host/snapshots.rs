@@ -125,6 +125,20 @@ impl SnapshotFile for FailingFile {
     }
 }
 
+#[test]
+fn a_node_that_cannot_read_its_download_stops_and_names_that_file() -> Result<()> {
+    let mut quorum = Quorum::new(2, &[1], Settings { snapshot_retention_ms: 0, ..SETTINGS }, 0)?;
+    quorum.crash(2)?;
+    (0..50).try_for_each(|_| execute(&mut quorum, "list".into()))?;
+    // The snapshot has one chunk, which is checked before it is written.
+    quorum.node(2)?.disk.0.borrow_mut().new_draft =
+        || Arc::new(FailingFile(Arc::new(MemoryFile::default()), 0.into()));
+    quorum.start(2)?;
+    let error = quorum.advance(10_000).unwrap_err().to_string();
+    assert!(error.contains("`quorum-snapshot-download` cannot be read: a bad sector"), "{error}");
+    Ok(())
+}
+
 /// A state of so many records, which ignores all errors.
 struct Careless(usize);
 

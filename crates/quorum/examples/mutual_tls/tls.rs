@@ -4,7 +4,7 @@ use kafka_coordination_quorum::{BoxError, Guard, GuardedStream, Socket};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use std::{io, path::Path, sync::Arc};
@@ -35,10 +35,12 @@ impl Tls {
             .with_client_auth_cert(chain.clone(), key.clone_key())?;
         // Without this verifier, each client is admitted.
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider());
-        let server = ServerConfig::builder_with_provider(provider())
+        let mut server = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(verifier.build()?)
             .with_single_cert(chain, key)?;
+        // A resumed session checks no certificate, so it would admit one that has expired.
+        server.session_storage = Arc::new(NoServerSessionStorage {});
         Ok(Self { client: client.into(), server: server.into() })
     }
 }

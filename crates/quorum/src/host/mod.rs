@@ -210,13 +210,18 @@ impl<D: Disk, R: Random, S: StateMachine> Host<D, R, S> {
         sent: Correlation,
         mut response: Response,
         now: Monotonic,
-    ) -> Option<BoxError> {
+    ) -> Result<Option<BoxError>> {
         let mut damage = None;
         // Once the replica has the last bytes, it goes on only after the snapshot has replaced the log.
         if let Response::FetchSnapshot(Answer { partition: Some(fetched), .. }) = &mut response
             && let Some(download) = &mut self.download
             && let Err(error) = download.check_if_last(&fetched.body)
         {
+            // The peer is not to blame, and each further download would fail too.
+            if error.is::<io::Error>() {
+                let name = Draft::Download.file_name();
+                return Err(format!("the file `{name}` cannot be read: {error}").into());
+            }
             damage = Some(format!("its snapshot {} is damaged: {error}", download.id).into());
             fetched.error = ErrorCode::SnapshotNotFound;
         }
@@ -230,7 +235,7 @@ impl<D: Disk, R: Random, S: StateMachine> Host<D, R, S> {
                 self.leader_high_watermark.max(high_watermark.unwrap_or(0));
         }
         self.replica.handle_response(sent, response, &mut self.random, now);
-        damage
+        Ok(damage)
     }
 
     /// Appends a command, and returns its offset unless it is rejected. An [`Output::Outcome`] with

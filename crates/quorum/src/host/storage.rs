@@ -54,6 +54,15 @@ pub(crate) enum Draft {
     Download,
 }
 
+impl Draft {
+    pub(crate) const fn file_name(self) -> &'static str {
+        match self {
+            Self::Own => "temporary",
+            Self::Download => "quorum-snapshot-download",
+        }
+    }
+}
+
 /// The storage of one node. Apart from appends, flushes and drafts, each change is durable when its
 /// call returns.
 pub(crate) trait Disk {

@@ -90,7 +90,10 @@ impl Limited {
             }
             match transfer(&self.stream) {
                 Err(error)
-                    if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
+                    if matches!(
+                        error.kind(),
+                        ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted
+                    ) => {}
                 result => return result,
             }
             if owner.as_ref().is_some_and(|it| it.strong_count() == 0) {

@@ -34,6 +34,8 @@ impl Throttle {
     }
 }
 
+type Job = Box<dyn FnOnce() + Send>;
+
 pub(crate) struct Shared {
     calls: Mutex<Calls>,
     /// Wakes the thread of the time limits.
@@ -50,6 +52,8 @@ pub(crate) struct Calls {
     /// When the turn of the host's thread has begun, unless that waits for an event.
     pub(crate) busy_since: Option<Instant>,
     waits: BTreeMap<Key, Wait>,
+    /// What these calls do once the node has caught up.
+    deferred: BTreeMap<Key, Job>,
     next_number: u64,
     /// When to warn, unless the node has reported by then.
     stuck_at: Instant,
@@ -72,6 +76,8 @@ pub(crate) struct Progress {
 pub(crate) enum Goal {
     CaughtUp,
     VoterChange,
+    /// The change of `become_voter`, which begins once the node has caught up.
+    OwnVote,
     Stopped,
 }
 
@@ -92,6 +98,7 @@ impl Shared {
             end: None,
             busy_since: None,
             waits: BTreeMap::new(),
+            deferred: BTreeMap::new(),
             next_number: 0,
             stuck_at: now + WARNING_INTERVAL,
             timer_at: now,
@@ -112,8 +119,10 @@ impl Shared {
             self.timer.notify_one();
         }
         let wakers = take(&mut calls.proposals.wakers);
+        let jobs = calls.progress.is_caught_up.then(|| take(&mut calls.deferred));
         drop(calls);
         wakers.into_iter().for_each(Waker::wake);
+        jobs.into_iter().flatten().for_each(|(_, job)| job());
         result
     }
 
@@ -174,7 +183,7 @@ impl Calls {
     ) -> Pending<Result<(), Error>> {
         let result = match goal {
             Goal::Stopped => self.end.clone(),
-            Goal::CaughtUp | Goal::VoterChange => self.refusal().map(Err),
+            Goal::CaughtUp | Goal::VoterChange | Goal::OwnVote => self.refusal().map(Err),
         };
         let is_reached = goal == Goal::CaughtUp && self.progress.is_caught_up;
         if let Some(result) = result.or_else(|| is_reached.then_some(Ok(()))) {
@@ -182,11 +191,25 @@ impl Calls {
         }
         // A loop around `select!` drops a call each time. A change of the voters goes on anyway.
         if self.waits.len().is_power_of_two() {
-            self.waits.retain(|_, it| it.goal == Goal::VoterChange || !it.promise.is_abandoned());
+            let is_change = |it: &Wait| matches!(it.goal, Goal::VoterChange | Goal::OwnVote);
+            self.waits.retain(|_, it| is_change(it) || !it.promise.is_abandoned());
+        }
+        // This call does the same as those, and for at least as long.
+        if goal == Goal::OwnVote {
+            self.waits
+                .retain(|&other, it| it.goal != goal || other > key || !it.promise.is_abandoned());
+            self.deferred.retain(|other, _| self.waits.contains_key(other));
         }
         let (promise, pending) = Pending::new();
         self.waits.insert(key, Wait { goal, obstacle: obstacle.into(), promise });
         pending
+    }
+
+    /// Runs `job` without the lock once the node has caught up, unless this call has ended by then.
+    pub(crate) fn defer(&mut self, key: Key, job: Job) {
+        if self.waits.contains_key(&key) {
+            self.deferred.insert(key, job);
+        }
     }
 
     pub(crate) fn is_awaited(&self, goal: Goal) -> bool {
@@ -199,6 +222,7 @@ impl Calls {
     }
 
     pub(crate) fn finish(&mut self, key: Key, result: Result<(), Error>) {
+        self.deferred.remove(&key);
         if let Some(wait) = self.waits.remove(&key) {
             self.proposals.wakers.extend(wait.promise.keep(result));
         }
@@ -220,8 +244,9 @@ impl Calls {
         self.busy_since = None;
         if let Some(refusal) = self.refusal() {
             self.proposals.fail_all(&refusal);
-            self.finish_all(Goal::CaughtUp, &Err(refusal.clone()));
-            self.finish_all(Goal::VoterChange, &Err(refusal));
+            for goal in [Goal::CaughtUp, Goal::VoterChange, Goal::OwnVote] {
+                self.finish_all(goal, &Err(refusal.clone()));
+            }
         }
     }
 

@@ -199,7 +199,7 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         let first = self.shared.while_idle(|| inbox.recv_timeout(timeout));
         // The limit gives the timer its turn while events never cease.
         for event in first.into_iter().chain(inbox.try_iter()).take(MAX_EVENTS) {
-            self.handle(event);
+            self.handle(event)?;
             self.host.execute_effects(&self.clock)?;
         }
         // Only this call writes commands, so those above share a batch and a flush.
@@ -409,7 +409,7 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         self.leader_deadline = Instant::now() + WARNING_INTERVAL;
     }
 
-    fn handle(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) -> Result<()> {
         match event {
             // After an error, `respond` is dropped, and that closes the connection.
             Event::Request(frame, respond) => {
@@ -425,7 +425,7 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
                     Response::Failed(ErrorCode::BrokerNotAvailable)
                 });
                 let now = self.clock.monotonic();
-                if let Some(damage) = self.host.handle_response(correlation, response, now) {
+                if let Some(damage) = self.host.handle_response(correlation, response, now)? {
                     self.log_failure(&from, &damage);
                 }
             }
@@ -443,6 +443,7 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
             }
             Event::Wake => {}
         }
+        Ok(())
     }
 
     /// Keeps the connection of a response, and notes the leader that has sent it.
@@ -550,7 +551,7 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         let Err(error) = started else { return Ok(()) };
         self.warn_of_no_thread(&error);
         let failure = Response::Failed(ErrorCode::BrokerNotAvailable);
-        self.host.handle_response(correlation, failure, self.clock.monotonic());
+        self.host.handle_response(correlation, failure, self.clock.monotonic())?;
         self.host.execute_effects(&self.clock)
     }
 }

@@ -3,14 +3,16 @@
 use crate::cluster::{
     Cluster, Hooked, Log, Result, SHORT, WAIT, commit, leader, not_applied, shut_down, wait_until,
 };
+use crate::peers::{IDENTIFY, connect, exchange};
 use crate::warnings::Warnings;
-use kafka_coordination_quorum::{ErrorKind, Node, ProposeError};
+use kafka_coordination_quorum::{ErrorKind, Guard, GuardedStream, Node, ProposeError, Socket};
 use std::fs::File;
-use std::process::Command;
+use std::io::{self, BufRead};
+use std::process::{self, Command};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
-use std::{env, io, iter, thread};
+use std::{env, iter, thread};
 
 /// Runs the calling test again, alone in a process with few descriptors, and returns `true` there.
 fn is_alone(test: &str) -> Result<bool> {
@@ -145,6 +147,72 @@ fn time_limits_hold_while_the_state_machine_and_the_log_hang() -> Result {
     assert_eq!(shutdown.unwrap_err().kind(), ErrorKind::TimedOut);
     release.send(())?;
     Ok(node.stopped().wait()?)
+}
+
+/// On Linux, a stop and a continuation interrupt each read of a socket that has a timeout.
+#[test]
+fn a_signal_costs_no_connection() -> Result {
+    /// `fill_buf` repeats no read by itself.
+    struct Peeking(mpsc::Sender<()>);
+
+    impl Guard for Peeking {
+        fn connect(&self, _: &str, socket: Socket) -> io::Result<Box<dyn GuardedStream>> {
+            Ok(Box::new(socket))
+        }
+
+        fn accept(&self, mut socket: Socket) -> io::Result<Box<dyn GuardedStream>> {
+            self.0.send(()).unwrap();
+            socket.fill_buf()?;
+            Ok(Box::new(socket))
+        }
+    }
+
+    if !is_alone("a_signal_costs_no_connection")? {
+        return Ok(());
+    }
+    let cluster = Cluster::new(1, 1)?;
+    let (report, accepted) = mpsc::channel();
+    let mut config = cluster.config(0);
+    config.set_guard(Peeking(report));
+    let node = Node::start(config, Log::default())?;
+    let socket = connect(&cluster.addresses[0])?;
+    accepted.recv_timeout(WAIT)?;
+    let signals = format!("sleep 1; kill -STOP {0}; sleep 1; kill -CONT {0}", process::id());
+    assert!(Command::new("sh").args(["-c", &signals]).status()?.success());
+    assert!(exchange(socket, IDENTIFY)?.starts_with(b"0@"));
+    shut_down(&[node])
+}
+
+// Only Linux lists the threads of a process in a folder.
+#[cfg(target_os = "linux")]
+#[test]
+fn dropped_calls_of_become_voter_keep_no_threads_and_still_take_effect() -> Result {
+    if !is_alone("dropped_calls_of_become_voter")? {
+        return Ok(());
+    }
+    let thread_count = || {
+        let threads = std::fs::read_dir("/proc/self/task").unwrap();
+        // A thread can end meanwhile.
+        let names = threads.flat_map(|it| std::fs::read_to_string(it?.path().join("comm")));
+        names.filter(|name| name == "quorum-voters\n").count()
+    };
+    let cluster = Cluster::new(2, 1)?;
+    let (observer, _) = cluster.start(1)?;
+    let drop_calls = || (0..20).for_each(|_| drop(observer.become_voter(Duration::MAX)));
+    drop_calls();
+    thread::sleep(SHORT);
+    assert_eq!(thread_count(), 0);
+    let (first, _) = cluster.start(0)?;
+    wait_until("the observer votes", || first.status().voters == cluster.nodes);
+
+    // The node has caught up, and has no quorum.
+    shut_down(&[first])?;
+    drop_calls();
+    thread::sleep(SHORT);
+    wait_until("only the last call goes on", || thread_count() == 1);
+    shut_down(&[observer])?;
+    wait_until("no call goes on", || thread_count() == 0);
+    Ok(())
 }
 
 // Only Linux has the peak of a process's memory in a file.

@@ -2,6 +2,7 @@
 //!
 //! The certificates are only for these tests. They name 127.0.0.1, and are valid from 1970 to 9999.
 //! Both folders trust one authority, but another one has issued the certificate of `foreign`.
+//! `signing` has an authority of its own, whose Ed25519 key is also that of its certificate.
 
 #[path = "../../examples/mutual_tls/tls.rs"]
 mod tls;
@@ -9,12 +10,17 @@ mod tls;
 use crate::cluster::{Cluster, Log, Result, SHORT, WAIT, shut_down, wait_until};
 use crate::peers::{IDENTIFY, connect, exchange};
 use kafka_coordination_quorum::{Config, ErrorKind, Guard, GuardedStream, Node, Socket};
-use rustls::pki_types::CertificateDer;
+use rustls::client::WantsClientCert;
 use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{
+    ClientConfig, ClientConnection, ConfigBuilder, RootCertStore, SignatureScheme, StreamOwned,
+};
 use std::fs;
 use std::io::{self, BufRead};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tls::{Tls, provider};
 
 fn certificates(name: &str) -> PathBuf {
@@ -58,24 +64,75 @@ fn with_tls(mut config: Config, name: &str) -> Result<Config> {
     Ok(config)
 }
 
+fn client_config(name: &str) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(certificates(name).join("ca.crt"))?)?;
+    let builder = ClientConfig::builder_with_provider(provider());
+    Ok(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots))
+}
+
+fn identify(cluster: &Cluster, config: &Arc<ClientConfig>) -> Result<Vec<u8>> {
+    let tls = ClientConnection::new(Arc::clone(config), "127.0.0.1".try_into()?)?;
+    exchange(StreamOwned::new(tls, connect(&cluster.addresses[0])?), IDENTIFY)
+}
+
+/// Each attempt must fail, but a reset of the connection can overtake the alert.
+fn await_refusal(cluster: &Cluster, config: &Arc<ClientConfig>, alert: &str) {
+    wait_until(alert, || identify(cluster, config).unwrap_err().to_string().contains(alert));
+}
+
 #[test]
 fn a_client_without_a_certificate_is_refused() -> Result {
     let cluster = Cluster::new(1, 1)?;
     let node = Node::start(with_tls(cluster.config(0), "trusted")?, Log::default())?;
-    let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(certificates("trusted").join("ca.crt"))?)?;
-    let config = ClientConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    let ask = || {
-        let tls = ClientConnection::new(config.clone().into(), "127.0.0.1".try_into()?)?;
-        exchange(StreamOwned::new(tls, connect(&cluster.addresses[0])?), IDENTIFY)
-    };
-    // A reset of the connection can overtake the alert.
-    wait_until("the node asks for a certificate", || {
-        ask().unwrap_err().to_string().contains("CertificateRequired")
+    let config = client_config("trusted")?.with_no_client_auth().into();
+    await_refusal(&cluster, &config, "CertificateRequired");
+    shut_down(&[node])
+}
+
+/// The certificate of `signing` with another end. Returns that end too.
+fn expiring_after(
+    lifetime: Duration,
+    key: &PrivateKeyDer<'static>,
+) -> Result<(CertificateDer<'static>, SystemTime)> {
+    const SIGNATURE_BYTES: usize = 64;
+    /// The algorithm, and the header of the signature.
+    const TRAILER_BYTES: usize = 10 + SIGNATURE_BYTES;
+    let end = SystemTime::now() + lifetime;
+    let mut der = CertificateDer::from_pem_file(certificates("signing").join("tls.crt"))?.to_vec();
+    let index = der.windows(15).position(|it| it == b"99991231235959Z").unwrap();
+    der.splice(index..index + 15, generalized_time(end)?.bytes());
+    let key = provider().key_provider.load_private_key(key.clone_key())?;
+    let signer = key.choose_scheme(&[SignatureScheme::ED25519]).unwrap();
+    let signature = signer.sign(&der[4..der.len() - TRAILER_BYTES])?;
+    der.splice(der.len() - SIGNATURE_BYTES.., signature);
+    Ok((der.into(), end))
+}
+
+fn generalized_time(time: SystemTime) -> Result<String> {
+    let seconds = time.duration_since(UNIX_EPOCH)?.as_secs();
+    let mut dates = (1970..).flat_map(|year| {
+        let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
+        let lengths = [31, 28 + u32::from(is_leap), 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
+        let months = (1..).zip(lengths);
+        months.flat_map(move |(month, length)| (1..=length).map(move |day| (year, month, day)))
     });
+    let (year, month, day) = dates.nth((seconds / 86_400).try_into()?).unwrap();
+    let (hour, minute, second) = (seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
+    Ok(format!("{year}{month:02}{day:02}{hour:02}{minute:02}{second:02}Z"))
+}
+
+#[test]
+fn an_expired_certificate_is_refused_on_a_connection_that_could_resume_a_session() -> Result {
+    let cluster = Cluster::new(1, 1)?;
+    let node = Node::start(with_tls(cluster.config(0), "signing")?, Log::default())?;
+    let key = PrivateKeyDer::from_pem_file(certificates("signing").join("tls.key"))?;
+    let (certificate, end) = expiring_after(Duration::from_secs(8), &key)?;
+    // By default, a client keeps each session that it is offered.
+    let config = client_config("signing")?.with_client_auth_cert(vec![certificate], key)?.into();
+    identify(&cluster, &config)?;
+    wait_until("the certificate has expired", || SystemTime::now() > end + Duration::from_secs(1));
+    await_refusal(&cluster, &config, "CertificateExpired");
     shut_down(&[node])
 }
 
