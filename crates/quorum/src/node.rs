@@ -13,7 +13,8 @@ use super::prepare::awaits_bootstrap;
 use super::server::calls::{Goal, Shared, WARNING_INTERVAL, warn_of_stuck_node};
 use super::server::pending::Pending;
 use super::server::proposals::MAX_COMMAND_BYTES;
-use super::server::{Event, MAX_EVENTS, NO_LEADER, Server};
+use super::server::silence::NO_LEADER;
+use super::server::{Event, MAX_EVENTS, Server};
 use super::setup::{Config, new_random, open};
 use kafka_coordination::SystemClock;
 use kafka_coordination::kraft::format::{Address, DynamicVoter};
@@ -74,6 +75,10 @@ pub struct Status {
     /// How long the node's thread has been in its current step, which is zero while it waits for
     /// work. It grows while the disk or the state machine hangs, and the other fields are old then.
     pub stalled: Duration,
+    /// Those of `voters` that this node misses. A leader misses each that has not fetched for two
+    /// fetch timeouts. A node without a leader misses each at which its last request has failed, or
+    /// has met another directory. **A follower misses none**, so ask all nodes.
+    pub silent_voters: Vec<DynamicVoter>,
 }
 
 impl Node {
@@ -181,6 +186,7 @@ impl Node {
             is_stopped: calls.end.is_some(),
             epoch: calls.progress.epoch,
             lag: calls.progress.lag,
+            silent_voters: calls.progress.silent_voters.clone(),
             stalled: calls.busy_since.map(|since| since.elapsed()).unwrap_or_default(),
         })
     }

@@ -6,6 +6,7 @@
 use super::super::host::error::{Error, ErrorKind};
 use super::pending::{Pending, Promise, lock};
 use super::proposals::{Key, Proposals};
+use kafka_coordination::kraft::format::DynamicVoter;
 use kafka_coordination::kraft::voters::VoterSet;
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -66,6 +67,7 @@ pub(crate) struct Progress {
     pub(crate) leader_id: Option<i32>,
     pub(crate) epoch: i32,
     pub(crate) voters: VoterSet,
+    pub(crate) silent_voters: Vec<DynamicVoter>,
     pub(crate) end_offset: i64,
     pub(crate) lag: i64,
     pub(crate) is_caught_up: bool,
@@ -241,6 +243,7 @@ impl Calls {
         self.finish_all(Goal::Stopped, &result);
         self.end = Some(result);
         self.progress.leader_id = None;
+        self.progress.silent_voters.clear();
         self.busy_since = None;
         if let Some(refusal) = self.refusal() {
             self.proposals.fail_all(&refusal);

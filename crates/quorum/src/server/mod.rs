@@ -4,6 +4,7 @@ mod backlog;
 pub(crate) mod calls;
 pub(crate) mod pending;
 pub(crate) mod proposals;
+pub(crate) mod silence;
 
 use super::host::error::BoxError;
 use super::host::machine::StateMachine;
@@ -27,6 +28,7 @@ use kafka_coordination::kraft::{Correlation, ReplicaRole};
 use kafka_coordination::wire::kraft::{Received, ReplyTo};
 use kafka_coordination::{Clock, ErrorCode, RequestId, SeededRandom, SystemClock};
 use proposals::Key;
+use silence::{NO_LEADER, Silence};
 use std::collections::{BTreeMap, HashMap};
 use std::mem::take;
 use std::sync::mpsc::{Receiver, Sender, SyncSender};
@@ -43,13 +45,6 @@ pub(crate) const MAX_EVENTS: usize = 500;
 const SLICE: Duration = Duration::from_millis(10);
 /// The longest time between two turns of a node that shuts down.
 const SHUTDOWN_TURN: Duration = Duration::from_millis(10);
-
-pub(crate) const NO_LEADER: &str = "this node knows no leader: check that a majority of the voters \
-    runs, that its list of nodes has one of them, that all have one cluster id and differ in their \
-    node ids, and that no link is too slow to carry a batch within the fetch timeout. After `format`, \
-    check that the first voters had `bootstrap` with what it printed. After `prepare`, if the quorum \
-    has never had a leader and the lowest node id has lost its disk, stop all nodes and then empty \
-    all directories";
 
 const NO_THREAD: &str = "a request has failed, since this process cannot start a thread";
 
@@ -112,8 +107,7 @@ pub(crate) struct Server<D, S> {
     idle_connections: HashMap<Address, Box<Connection>>,
     /// The last peer that has sent invalid bytes. The next request to it waits before it is sent.
     paused_peer: Option<Address>,
-    /// When to warn, unless this node leads or fetches from a leader by then.
-    leader_deadline: Instant,
+    silence: Silence,
     following: Option<Following>,
     /// When a leader has last served a fetch of this node.
     fetched_at: Instant,
@@ -148,7 +142,7 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
             commands: BTreeMap::new(),
             idle_connections: HashMap::new(),
             paused_peer: None,
-            leader_deadline: Instant::now() + WARNING_INTERVAL,
+            silence: Silence::new(),
             following: None,
             fetched_at: Instant::now(),
             retry_at: None,
@@ -192,7 +186,6 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
     pub(crate) fn turn(&mut self, inbox: &Receiver<Event>) -> Result<()> {
         self.send_outputs()?;
         self.report();
-        self.warn_without_leader();
         self.resign_if_replaying();
         self.send_proposals();
         let timeout = self.time_to_next_turn();
@@ -266,7 +259,9 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         }
         // An observer stays the follower of a leader that is gone, and its probe would call it ready.
         let is_recent = self.fetched_at.elapsed() < self.peers.timeout;
-        let progress = progress(&self.host, self.following.is_some() && is_recent);
+        let follows = self.following.is_some() && is_recent;
+        let silent_voters = self.silence.check(&self.host.replica, follows, &self.clock);
+        let progress = Progress { silent_voters, ..progress(&self.host, follows) };
         self.shared.with(|calls| calls.report(progress));
     }
 
@@ -392,23 +387,6 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         RequestId(self.next_id - 1)
     }
 
-    /// A node that was set up wrongly waits like any other, so only the time shows the mistake.
-    fn warn_without_leader(&mut self) {
-        let replica = &self.host.replica;
-        // `leader_id` would not do: a follower keeps the id of a leader that is long gone.
-        if replica.role() != ReplicaRole::Leader {
-            if Instant::now() < self.leader_deadline {
-                return;
-            }
-            tracing::warn!(
-                voters = replica.control_log().voters().len(),
-                is_voter = !replica.is_observer(),
-                "{NO_LEADER}"
-            );
-        }
-        self.leader_deadline = Instant::now() + WARNING_INTERVAL;
-    }
-
     fn handle(&mut self, event: Event) -> Result<()> {
         match event {
             // After an error, `respond` is dropped, and that closes the connection.
@@ -448,10 +426,11 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
 
     /// Keeps the connection of a response, and notes the leader that has sent it.
     fn accept_response(&mut self, from: &Address, result: Result<Called>) -> Result<Response> {
+        self.silence.note(&self.host.replica, from, result.as_ref().ok().map(|it| &it.0));
         let (response, connection) = result?;
         if let Some(epoch) = epoch_of_successful_fetch(&response) {
             self.fetched_at = Instant::now();
-            self.leader_deadline = Instant::now() + WARNING_INTERVAL;
+            self.silence.note_leader();
             // The voters in the log of a node that lags may lack the leader, or its address.
             let address = connection.as_ref().map(|it| it.route.address);
             self.follow(address.map(|address| Leader {
@@ -566,6 +545,7 @@ fn progress<D: Disk, S: StateMachine>(host: &Host<D, SeededRandom, S>, follows: 
         leader_id: host.replica.leader_id().filter(|_| leads(host) || follows),
         epoch: host.replica.epoch(),
         voters: host.replica.control_log().voters().clone(),
+        silent_voters: Vec::new(),
         end_offset: host.applied.offset,
         lag: host.lag(),
         is_caught_up: host.is_caught_up(),

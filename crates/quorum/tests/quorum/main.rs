@@ -35,6 +35,7 @@ mod released_program;
 #[path = "../../../../tests/released/programs/unattended_quorum.rs"]
 mod released_unattended_program;
 mod server;
+mod silent_voters;
 mod state_machine;
 mod status;
 mod voters;
