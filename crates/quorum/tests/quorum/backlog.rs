@@ -1,8 +1,8 @@
 //! Quorums with slow state machines. A backlog holds up only its own node, and has a bound.
 
 use crate::cluster::{
-    Cluster, Hooked, Log, Result, WAIT, commit, hanging_from, in_parallel, leader, shut_down,
-    wait_until,
+    Cluster, Hooked, Log, Result, SHORT, WAIT, commit, hanging_from, in_parallel, leader,
+    shut_down, wait_until,
 };
 use crate::warnings::Warnings;
 use kafka_coordination_quorum::{Config, Node, Pending, ProposeError};
@@ -93,16 +93,19 @@ impl Quorum {
         self.set_delay(0..slow_count, SLOW_MS);
         for id in 0..slow_count {
             self.nodes[id] = self.start_node(id)?;
-            wait_until("the slow node has the whole log", || {
-                let size = |id| self.cluster.log_size(id);
-                size(id) >= size(slow_count)
-            });
         }
         for round in 0..3 {
             let former = slow_count + leader(&self.nodes[slow_count..]);
             let other = (slow_count..count).find(|&id| id != former).unwrap();
-            self.restart(former)?;
+            // The leader then prefers them as its successors.
+            wait_until("the slow nodes have the whole log", || {
+                let size = |id| self.cluster.log_size(id);
+                let has_all = (0..slow_count).all(|id| size(id) >= size(former));
+                thread::sleep(SHORT);
+                has_all
+            });
             let began_at = Instant::now();
+            self.restart(former)?;
             // The time limit is the check. It has room for failed elections on a busy machine.
             let left = || (FETCH_TIMEOUT * 10).saturating_sub(began_at.elapsed());
             while let Err(error) = self.nodes[other].propose("new", left()).wait() {

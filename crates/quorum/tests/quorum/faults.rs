@@ -1,5 +1,5 @@
-//! Servers take commands on all nodes, through kills, shutdowns, a freeze, lost disks, snapshots and
-//! changes of the voters.
+//! Servers take commands on all nodes, through kills, shutdowns, a freeze, lost disks, snapshots,
+//! slow state machines and changes of the voters.
 
 use crate::cluster::{Cluster, Result, SHORT, free_address};
 use crate::mutual_tls::LAST_STEP;
@@ -16,7 +16,7 @@ use std::{env, thread};
 /// rounds, which are then the default, roll forward and back.
 #[test]
 fn no_acknowledged_command_is_lost_or_applied_twice() -> Result {
-    use Fault::{Freeze, Kill, KillOfAll, LostDisk, Removal, Shutdown};
+    use Fault::{Freeze, Kill, KillOfAll, LostDisk, Removal, Shutdown, SlowFollower, SlowQuorum};
     if let Ok(server) = env::var(server::SERVER) {
         return server::run(&server);
     }
@@ -32,7 +32,9 @@ fn no_acknowledged_command_is_lost_or_applied_twice() -> Result {
             run.setups[round % 3].program.clone_from([&current, released][round / 3 % 2]);
             run.inject(Shutdown, round % 3)?;
         }
-        for fault in [Kill, Shutdown, Freeze, KillOfAll, Removal, LostDisk] {
+        // The servers of earlier releases cannot be made slow.
+        let slow = if released.is_none() { &[SlowFollower, SlowQuorum][..] } else { &[] };
+        for &fault in [Kill, Shutdown, Freeze, KillOfAll, Removal, LostDisk].iter().chain(slow) {
             // Every second round hits the leader.
             run.inject(fault, (run.history.leader + [0, 1, 0, 2][round % 4]) % 3)?;
         }

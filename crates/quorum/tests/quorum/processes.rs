@@ -1,6 +1,6 @@
 //! Runs the servers of `server.rs` as processes, injects faults, and checks their history: no
 //! acknowledged command is lost or applied twice, none that was not applied appears, and all stores
-//! agree.
+//! agree. While a majority is healthy, each of its nodes also has to acknowledge commands in time.
 
 use crate::cluster::{Cluster, Result, WAIT};
 use crate::server;
@@ -15,6 +15,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const MAX_NODES: usize = 5;
+/// Ten fetch timeouts, which leave room for failed elections on a busy machine.
+const MAX_OUTAGE: Duration = Duration::from_secs(20);
 
 /// How a node runs from its next start on.
 #[derive(Clone)]
@@ -33,6 +35,10 @@ pub(crate) enum Fault {
     KillOfAll,
     Removal,
     LostDisk,
+    /// The state machine of a follower is slow, while the leader restarts twice.
+    SlowFollower,
+    /// All state machines are slow, while this node is killed.
+    SlowQuorum,
 }
 
 /// It is killed when it is dropped.
@@ -218,6 +224,16 @@ impl Run {
         Ok(())
     }
 
+    /// Fails unless these nodes acknowledge commands again soon, and then goes on for `count` more.
+    fn await_progress_of(&mut self, ids: &[usize], count: usize) {
+        let began_at = Instant::now();
+        // Each of the six clients can still get the response to an earlier command.
+        self.await_commands_of(ids, 7);
+        let outage = began_at.elapsed();
+        assert!(outage < MAX_OUTAGE, "the nodes {ids:?} have waited for {outage:?}");
+        self.await_commands_of(ids, count);
+    }
+
     /// Returns once all nodes acknowledge commands again.
     pub(crate) fn inject(&mut self, fault: Fault, id: usize) -> Result {
         println!("{fault:?} at node {id}");
@@ -229,12 +245,12 @@ impl Run {
                 } else {
                     self.shut_down(id)?;
                 }
-                self.await_commands_of(&others, 60);
+                self.await_progress_of(&others, 60);
                 self.start(id)?;
             }
             Fault::Freeze => {
                 self.signal(id, "STOP")?;
-                self.await_commands_of(&others, 20);
+                self.await_progress_of(&others, 20);
                 self.signal(id, "CONT")?;
             }
             Fault::KillOfAll => {
@@ -252,6 +268,33 @@ impl Run {
                 self.start(id)?;
                 self.order(others[0], &format!("remove {former}"))?;
                 self.order(id, &format!("add {}", self.cluster.nodes[id]))?;
+            }
+            Fault::SlowFollower => {
+                // A slow leader would stay.
+                let id = if id == self.history.leader { others[0] } else { id };
+                let healthy: Vec<_> = self.ids().filter(|&it| it != id).collect();
+                self.order(id, "slow true")?;
+                for _ in 0..2 {
+                    // The slow node needs a minute for these.
+                    self.await_progress_of(&healthy, 150);
+                    let leader = self.history.leader;
+                    // It can have won an election before it had a backlog.
+                    if leader == id {
+                        break;
+                    }
+                    self.shut_down(leader)?;
+                    self.start(leader)?;
+                }
+                self.await_progress_of(&healthy, 20);
+                self.order(id, "slow false")?;
+            }
+            Fault::SlowQuorum => {
+                self.ids().try_for_each(|id| self.order(id, "slow true"))?;
+                self.await_commands_of(&self.ids().collect::<Vec<_>>(), 2);
+                self.kill(id);
+                self.await_commands_of(&others, 2);
+                others.iter().try_for_each(|&id| self.order(id, "slow false"))?;
+                self.start(id)?;
             }
             Fault::Removal => {
                 self.order(others[0], &format!("remove {}", self.cluster.nodes[id]))?;

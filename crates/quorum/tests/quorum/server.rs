@@ -11,6 +11,8 @@ use kafka_coordination_quorum::{
 use std::fs::File;
 use std::io::{self, Seek, Write};
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{env, process, thread};
 
@@ -25,14 +27,22 @@ pub(crate) const CLUSTER_NAME: &str = "QUORUM_CLUSTER_NAME";
 /// The time limit of each client, in milliseconds. The short ones end at each stage of a proposal.
 const TIMEOUTS_MS: [u64; 6] = [3, 20, 200, 1_000, 5_000, 20_000];
 
+/// The clients of the other nodes propose far more than one command in this time.
+const SLOW_APPLY: Duration = Duration::from_millis(200);
+
 /// A file with a line for each command. After each restart, it is ahead of the latest snapshot.
 struct Store {
     log: Log,
     file: File,
+    /// Whether each `apply` takes [`SLOW_APPLY`].
+    is_slow: Arc<AtomicBool>,
 }
 
 impl StateMachine for Store {
     fn apply(&mut self, offset: i64, command: &[u8]) -> Result<Vec<u8>> {
+        if self.is_slow.load(Ordering::SeqCst) {
+            thread::sleep(SLOW_APPLY);
+        }
         self.file.write_all(&[command, b"\n"].concat())?;
         self.log.apply(offset, command)
     }
@@ -73,7 +83,9 @@ pub(crate) fn run(server: &str) -> Result {
     let log = Log::default();
     let path = Path::new(directory).join("store");
     let file = File::options().write(true).create(true).truncate(false).open(path)?;
-    let node = Node::start(config, Store { log: log.clone(), file })?;
+    let is_slow = Arc::new(AtomicBool::new(false));
+    let node =
+        Node::start(config, Store { log: log.clone(), file, is_slow: Arc::clone(&is_slow) })?;
     let stopped = node.stopped();
     thread::spawn(move || {
         if let Err(error) = stopped.wait() {
@@ -95,6 +107,7 @@ pub(crate) fn run(server: &str) -> Result {
         match order?.split_once(' ') {
             Some(("add", voter)) => node.add_voter(&voter.parse()?, WAIT).wait()?,
             Some(("remove", voter)) => node.remove_voter(&voter.parse()?, WAIT).wait()?,
+            Some(("slow", value)) => is_slow.store(value.parse()?, Ordering::SeqCst),
             _ => return Err("the order is unknown".into()),
         }
         println!("done");
