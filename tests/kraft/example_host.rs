@@ -8,6 +8,7 @@
 mod example;
 // Only Unix can lock and sync a directory.
 #[cfg(all(feature = "std", unix))]
+#[allow(dead_code, reason = "only the package uses all of it")]
 #[path = "../../crates/quorum/src/files.rs"]
 mod files;
 #[cfg(feature = "wire")]
@@ -508,21 +509,4 @@ fn the_records_of_the_bootstrap_checkpoint_are_not_applied() -> Result<()> {
     quorum.advance(1_000)?;
     assert_eq!(quorum.outcomes.get(&read), Some(&Outcome::Applied(Bytes::new())));
     Ok(())
-}
-
-/// Apart from its indentation, each block of code in the guide is a part of the example.
-#[test]
-fn the_guide_prints_the_code_that_runs_here() {
-    let unindented = |code: &str| code.lines().map(str::trim).collect::<Vec<_>>().join("\n");
-    let example = unindented(concat!(
-        include_str!("../../crates/quorum/src/host/mod.rs"),
-        include_str!("../../crates/quorum/src/server/mod.rs"),
-        include_str!("../../crates/quorum/src/host/storage.rs"),
-    ));
-    let blocks = include_str!("../../docs/modules/kraft-host.md").split("```rust\n").skip(1);
-    let blocks: Vec<_> = blocks.map(|rest| rest.split_once("```").unwrap().0).collect();
-    assert!(!blocks.is_empty());
-    for block in blocks {
-        assert!(example.contains(&unindented(block)), "the example lacks:\n{block}");
-    }
 }

@@ -90,12 +90,22 @@ impl Segment {
 impl FileDisk {
     /// Opens a directory that exists, and changes nothing in it.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
+        let disk = Self::open_with(path, File::options().read(true).append(true))?;
+        // The last process may have been killed between a rename and its sync.
+        disk.directory.sync_all()?;
+        Ok(disk)
+    }
+
+    /// The directory may be on a read-only medium. Call nothing that would change it.
+    pub(crate) fn open_read_only(path: &Path) -> io::Result<Self> {
+        Self::open_with(path, File::options().read(true))
+    }
+
+    fn open_with(path: &Path, segment_options: &OpenOptions) -> io::Result<Self> {
         let directory = File::open(path)?;
         directory
             .try_lock()
             .map_err(|error| invalid("another node or another process may use it", error))?;
-        // The last process may have been killed between a rename and its sync.
-        directory.sync_all()?;
         let mut disk = Self {
             path: path.into(),
             directory,
@@ -107,7 +117,7 @@ impl FileDisk {
         for entry in fs::read_dir(path)? {
             let name = entry?.file_name().into_string().unwrap_or_default();
             if let Some(base_offset) = parse_segment_name(&name) {
-                let file = disk.open_file(&name, File::options().read(true).append(true))?;
+                let file = disk.open_file(&name, segment_options)?;
                 disk.segments
                     .insert(base_offset, Segment { file: file.into(), batches: Vec::new() });
             } else if let Some(id) = parse_snapshot_name(&name) {
@@ -116,6 +126,11 @@ impl FileDisk {
         }
         disk.index_log()?;
         Ok(disk)
+    }
+
+    /// Whether it has any, even an empty or a damaged one.
+    pub(crate) fn has_segments(&self) -> bool {
+        !self.segments.is_empty()
     }
 
     /// From now on a thread runs each flush, and then calls `finished`.
@@ -485,7 +500,7 @@ fn parse_segment_name(name: &str) -> Option<i64> {
     name.strip_suffix(".log")?.parse().ok().filter(|&offset| segment_name(offset) == name)
 }
 
-fn snapshot_name(id: OffsetAndEpoch) -> String {
+pub(crate) fn snapshot_name(id: OffsetAndEpoch) -> String {
     format!("{:020}-{:010}.checkpoint", id.offset, id.epoch)
 }
 

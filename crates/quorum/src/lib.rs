@@ -7,6 +7,7 @@
 //! 2. Change the state with [`Node::propose`], on any node.
 //!
 //! For a quorum that a person sets up, [`format()`] and [`bootstrap`] take the place of `prepare`.
+//! After the loss of most disks, [`rescue()`] makes a new quorum from one directory or a backup.
 //!
 //! The repository's `docs/modules/kraft.md` has a whole host.
 
@@ -23,6 +24,7 @@ mod host;
 mod net;
 mod node;
 mod prepare;
+mod rescue;
 mod server;
 mod setup;
 
@@ -34,5 +36,6 @@ pub use net::guard::{Guard, GuardedStream};
 pub use net::socket::Socket;
 pub use node::{Node, Status};
 pub use prepare::prepare;
+pub use rescue::rescue;
 pub use server::pending::Pending;
 pub use setup::{Config, bootstrap, format};

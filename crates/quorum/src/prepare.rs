@@ -41,8 +41,8 @@ const ROUND_PAUSE: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// [`ErrorKind::TimedOut`], which says for which node it waits. Call it again then.
-/// [`ErrorKind::InvalidInput`], also if the directory has another node id, address or name. Or a
-/// failure of the disk.
+/// [`ErrorKind::InvalidInput`], also if the directory has another node id, address or name.
+/// [`ErrorKind::AlreadyFormatted`] if a rescue has not finished there. Or a failure of the disk.
 pub fn prepare(
     config: &Config,
     name: &str,
@@ -51,13 +51,27 @@ pub fn prepare(
     timeout: Duration,
 ) -> Result<String, Error> {
     let (_, mut peers) = config.validate()?;
-    let address = parse_address(address)?;
+    let node = new_node(node_id, address)?;
+    let address = Address { host: node.host().into(), port: node.port() };
     let is_listed = peers.contains(&address);
     peers.retain(|it| *it != address);
-    let directory_id = DirectoryId::random(&mut new_random());
-    let node = DynamicVoter::new(node_id, address.host, address.port, directory_id);
-    let node = node.map_err(invalid)?;
     Preparation { config, name, node, peers, is_listed }.run(timeout).map_err(Error::from_boxed)
+}
+
+/// A node with a new directory id.
+pub(crate) fn new_node(node_id: i32, address: &str) -> Result<DynamicVoter, Error> {
+    let Address { host, port } = parse_address(address)?;
+    DynamicVoter::new(node_id, host, port, DirectoryId::random(&mut new_random())).map_err(invalid)
+}
+
+pub(crate) fn founded_cluster_id(name: &str, founder: &DynamicVoter) -> String {
+    format!("{name}.{}", founder.directory_id())
+}
+
+/// The name in a cluster id that has a founder.
+pub(crate) fn founded_name(cluster_id: &str) -> Option<&str> {
+    let (name, directory_id) = cluster_id.rsplit_once('.')?;
+    directory_id.parse::<DirectoryId>().is_ok().then_some(name)
 }
 
 /// Whether this is a founder without its checkpoint. One that has had it always keeps a snapshot.
@@ -94,6 +108,12 @@ impl Preparation<'_> {
         fs::create_dir_all(&self.config.directory)?;
         let mut disk = open(&self.config.directory)?;
         storage::check_not_diverged(&disk)?;
+        // It must not tell its peers that it is empty, or they could found a quorum.
+        if disk.identity()?.is_none() && disk.election()?.is_some() {
+            let message = "the directory has `quorum-state` but no `identity`. If a rescue has \
+                failed here, repeat it. Otherwise the directory is damaged: move it aside";
+            return Err(Error::new(ErrorKind::AlreadyFormatted, message).into());
+        }
         let started_at = Instant::now();
         let mut warned_at = started_at;
         let response = Arc::new(Mutex::new(Bytes::new()));
@@ -187,7 +207,7 @@ impl Preparation<'_> {
             (None, None)
                 if are_all(unformatted.len()) && self.is_founder_among(&mut unformatted) =>
             {
-                Step::Format { cluster_id: format!("{}.{}", self.name, self.node.directory_id()) }
+                Step::Format { cluster_id: founded_cluster_id(self.name, &self.node) }
             }
             _ if obstacles.is_empty() => Step::Wait(format!(
                 "the lowest node id founds the quorum if all ids differ, and the others must take \
@@ -207,9 +227,7 @@ impl Preparation<'_> {
 
     /// A quorum that was formatted by hand has the bare name.
     fn has_name(&self, cluster_id: &str) -> bool {
-        let is_founded =
-            |(name, id): (&str, &str)| name == self.name && id.parse::<DirectoryId>().is_ok();
-        cluster_id == self.name || cluster_id.rsplit_once('.').is_some_and(is_founded)
+        cluster_id == self.name || founded_name(cluster_id) == Some(self.name)
     }
 
     fn ask(&self, peer: &Address) -> Result<Peer> {

@@ -184,7 +184,14 @@ pub(crate) fn bootstrap_disk(disk: &mut FileDisk, voters: &[DynamicVoter]) -> Re
 }
 
 pub(crate) fn open(directory: &Path) -> Result<FileDisk, Error> {
-    FileDisk::open(directory).map_err(|error| {
+    open_with(directory, FileDisk::open)
+}
+
+pub(crate) fn open_with(
+    directory: &Path,
+    open: fn(&Path) -> io::Result<FileDisk>,
+) -> Result<FileDisk, Error> {
+    open(directory).map_err(|error| {
         let is_missing = error.kind() == io::ErrorKind::NotFound && !directory.exists();
         let kind = if is_missing { ErrorKind::NotFormatted } else { ErrorKind::Other };
         Error::caused_by(kind, &format!("{}: ", directory.display()), error.into())

@@ -22,7 +22,7 @@ pub enum ErrorKind {
     InvalidInput,
     /// The directory does not exist, or was not formatted.
     NotFormatted,
-    /// The directory was formatted before, or its node has run before.
+    /// The directory was formatted before, its node has run before, or it has other files of a node.
     AlreadyFormatted,
     /// The node has as many open proposals as its config allows.
     Busy,

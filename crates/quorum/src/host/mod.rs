@@ -28,7 +28,7 @@ use std::io;
 use std::sync::Arc;
 use storage::{
     DIVERGED, Disk, Draft, Identity, check_not_diverged, discard, identity,
-    lower_synced_end_offset, read_batches, recover, sync, voter_node,
+    lower_synced_end_offset, read_batches, recover, state_file, sync, voter_node,
 };
 
 pub(crate) type Result<T, E = BoxError> = std::result::Result<T, E>;
@@ -421,9 +421,7 @@ impl<D: Disk, R: Random, S: StateMachine> Host<D, R, S> {
 
     /// The start or the download has checked this snapshot.
     fn restore(&mut self, id: OffsetAndEpoch) -> Result<()> {
-        // `kafka-storage format` writes records into this checkpoint, which were never committed.
-        let file = (id != OffsetAndEpoch::BOOTSTRAP).then(|| self.disk.snapshot(id)).transpose()?;
-        machine::restore(&mut self.state, id.offset, file)?;
+        machine::restore(&mut self.state, id.offset, state_file(&self.disk, id)?)?;
         self.applied = id;
         self.extra_records = 0;
         Ok(())

@@ -20,7 +20,8 @@ use std::{fmt, io};
 pub(crate) const DIVERGED: &str = "the node does not start while its directory has the file `diverged`. Its log \
     has committed records that the leader lacks, so keep this disk. If the leader is right, move the \
     directory aside, and join with a new one. If this log is right, stop the nodes that have the other \
-    log, and only then delete that file. A node cannot rebuild a quorum from one disk";
+    log, and only then delete that file. If too few voters with this log are left, the \
+    function `rescue` makes a new quorum from this directory";
 
 /// Whose disk this is.
 #[derive(Clone, Debug)]
@@ -159,15 +160,33 @@ pub(crate) fn bootstrap(disk: &mut impl Disk, voters: VoterSet, now: Timestamp) 
         let message = "the node has run before. Keep this disk: a new quorum needs new ones";
         return Err(Error::new(ErrorKind::AlreadyFormatted, message).into());
     }
+    let id = OffsetAndEpoch::BOOTSTRAP;
+    let file = begin_first_snapshot(disk, voters, id.epoch, now)?.finish()?;
+    Ok(disk.store_snapshot(id, Draft::Own, file)?)
+}
+
+/// Begins the snapshot that names the first voters of a quorum, as [`Draft::Own`].
+pub(crate) fn begin_first_snapshot(
+    disk: &mut impl Disk,
+    voters: VoterSet,
+    epoch: i32,
+    now: Timestamp,
+) -> io::Result<SnapshotWriter> {
     let header = SnapshotHeader {
         last_contained_log_timestamp: now,
         kraft_version: KRaftVersion::V1,
         voters: Some(voters),
     };
-    let id = OffsetAndEpoch::BOOTSTRAP;
-    let file =
-        SnapshotWriter::new(disk.create_draft(Draft::Own)?, &header, id.epoch, now)?.finish()?;
-    Ok(disk.store_snapshot(id, Draft::Own, file)?)
+    SnapshotWriter::new(disk.create_draft(Draft::Own)?, &header, epoch, now)
+}
+
+/// The snapshot that a state machine restores, unless its state is empty at `id`.
+pub(crate) fn state_file(
+    disk: &impl Disk,
+    id: OffsetAndEpoch,
+) -> io::Result<Option<Arc<dyn SnapshotFile>>> {
+    // `kafka-storage format` writes records into this checkpoint, which were never committed.
+    (id != OffsetAndEpoch::BOOTSTRAP).then(|| disk.snapshot(id)).transpose()
 }
 
 pub(crate) fn identity(disk: &impl Disk) -> Result<Identity> {

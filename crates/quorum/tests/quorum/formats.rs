@@ -6,7 +6,7 @@
 
 use crate::cluster::{Cluster, Log, Result, SHORT, WAIT, in_parallel, shut_down, wait_until};
 use crate::peers::{IDENTIFY, connect, exchange};
-use kafka_coordination_quorum::{Node, prepare};
+use kafka_coordination_quorum::{Node, prepare, rescue};
 use std::fs;
 use std::net::TcpStream;
 use std::path::Path;
@@ -37,6 +37,17 @@ fn a_released_directory_opens_whole() -> Result {
     // Three records of the snapshot, and two commands of the log.
     assert_eq!(log.commands(), ["a", "b", "c", "create d", "create e"]);
     shut_down(&[node])
+}
+
+#[test]
+fn a_released_directory_is_rescued_whole() -> Result {
+    let cluster = Cluster::new(1, 0)?;
+    copy_sample("released", &cluster)?;
+    let mut state = Log::default();
+    let cluster_id = rescue(cluster.directory(0), cluster.directory(1), 1, ADDRESS, &mut state)?;
+    assert!(cluster_id.starts_with("sample."), "{cluster_id}");
+    assert_eq!(state.commands(), ["a", "b", "c", "create d", "create e"]);
+    Ok(())
 }
 
 #[test]

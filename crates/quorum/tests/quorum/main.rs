@@ -34,6 +34,7 @@ mod released_program;
 #[allow(deprecated, clippy::all, clippy::pedantic, reason = "it stays as it is")]
 #[path = "../../../../tests/released/programs/unattended_quorum.rs"]
 mod released_unattended_program;
+mod rescue;
 mod server;
 mod silent_voters;
 mod state_machine;
