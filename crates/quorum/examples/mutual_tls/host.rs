@@ -28,11 +28,24 @@ impl StateMachine for Topics {
 }
 
 /// Blocks until the node is ready. Each start of each node runs this.
-pub(crate) fn start(config: Config, id: i32, address: &str) -> Result<(Node, Topics), BoxError> {
+pub(crate) fn start(
+    config: Config,
+    id: i32,
+    address: &str,
+    votes: bool,
+) -> Result<(Node, Topics), BoxError> {
     prepare(&config, "topics", id, address, Duration::MAX)?;
     let topics = Topics::default();
     let node = Node::start(config, topics.clone())?;
-    node.become_voter(Duration::MAX).wait()?;
+    if votes {
+        node.become_voter(Duration::MAX).wait()?;
+    } else {
+        node.caught_up(Duration::MAX).wait()?;
+        let status = node.status();
+        // After a lost disk, the voter with this id has another directory.
+        let own = status.voters.iter().find(|it| it.node_id() == id);
+        node.remove_voter(own.unwrap_or(&status.local), Duration::MAX).wait()?;
+    }
     Ok((node, topics))
 }
 

@@ -1,9 +1,10 @@
 //! One node of a quorum with mutual TLS. It creates a topic for each line of its standard input, and
 //! shuts down at the end of that. Start one process for each of the `NODES`, in any order:
 //!
-//! `cargo run -p kafka-coordination-quorum --example mutual_tls -- DIRECTORY CERTIFICATES ID ADDRESS NODES`
+//! `cargo run -p kafka-coordination-quorum --example mutual_tls -- DIRECTORY CERTIFICATES ID ADDRESS NODES [leave]`
 //!
 //! `NODES` has the `HOST:PORT` of each node, with commas between them. `ADDRESS` is one of these.
+//! With `leave`, the node removes itself from the voters, and `NODES` has only those that stay.
 //! The repository's `docs/modules/kraft-operations.md` shows how to make the folder `CERTIFICATES`.
 
 #![allow(
@@ -31,12 +32,18 @@ fn main() -> Result<(), kafka_coordination_quorum::BoxError> {
 
     tracing_subscriber::fmt().with_writer(io::stderr).init();
     let arguments: Vec<_> = env::args().skip(1).collect();
-    let [directory, certificates, id, address, nodes] = &arguments[..] else {
-        return Err("usage: mutual_tls DIRECTORY CERTIFICATES ID ADDRESS NODES".into());
+    let usage = "usage: mutual_tls DIRECTORY CERTIFICATES ID ADDRESS NODES [leave]";
+    let [directory, certificates, id, address, nodes, rest @ ..] = &arguments[..] else {
+        return Err(usage.into());
+    };
+    let votes = match rest {
+        [] => true,
+        [word] if word == "leave" => false,
+        _ => return Err(usage.into()),
     };
     let mut config = Config::new(directory, nodes.split(','));
     config.set_guard(Tls::load(Path::new(certificates))?);
-    let (node, topics) = host::start(config, id.parse()?, address)?;
+    let (node, topics) = host::start(config, id.parse()?, address, votes)?;
     println!("ready");
 
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
