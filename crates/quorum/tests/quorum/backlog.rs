@@ -5,7 +5,10 @@ use crate::cluster::{
     shut_down, wait_until,
 };
 use crate::warnings::Warnings;
-use kafka_coordination_quorum::{Config, Node, Pending, ProposeError};
+use kafka_coordination_quorum::{
+    Config, Guard, GuardedStream, Node, Pending, ProposeError, Socket,
+};
+use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -199,6 +202,55 @@ fn a_voter_with_a_backlog_that_has_become_the_only_one_stays_in_office() -> Resu
     assert_eq!(quorum.epoch(), epoch);
     quorum.set_delay([last], 0);
     commit(&quorum.nodes[last], "new")?;
+    shut_down(&quorum.nodes)
+}
+
+#[test]
+fn a_new_leader_without_a_backlog_waits_for_a_follower_that_copies_its_log() -> Result {
+    /// Each request waits a tenth of the fetch timeout.
+    struct SlowLink(Socket);
+
+    impl Read for SlowLink {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            self.0.read(buffer)
+        }
+    }
+
+    impl Write for SlowLink {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0.write(bytes)
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            thread::sleep(FETCH_TIMEOUT / 5);
+            Ok(())
+        }
+    }
+
+    struct SlowLinks;
+
+    impl Guard for SlowLinks {
+        fn connect(&self, _: &str, socket: Socket) -> io::Result<Box<dyn GuardedStream>> {
+            Ok(Box::new(SlowLink(socket)))
+        }
+
+        fn accept(&self, socket: Socket) -> io::Result<Box<dyn GuardedStream>> {
+            Ok(Box::new(socket))
+        }
+    }
+
+    let mut quorum = Quorum::start(3, |_, config| config.fetch_timeout = FETCH_TIMEOUT * 2)?;
+    shut_down(&quorum.nodes[2..])?;
+    // Each of these takes a fetch of its own.
+    (0..15).try_for_each(|_| commit(&quorum.nodes[0], &"x".repeat(600 << 10)).map(drop))?;
+    shut_down(&quorum.nodes)?;
+    let size = quorum.cluster.log_size(2);
+    quorum.configs[2].set_guard(SlowLinks);
+    quorum.nodes = vec![quorum.start_node(0)?, quorum.start_node(2)?];
+    wait_until("the follower has begun", || quorum.cluster.log_size(2) > size);
+    let epoch = quorum.epoch();
+    commit(&quorum.nodes[0], "new")?;
+    assert_eq!(quorum.epoch(), epoch);
     shut_down(&quorum.nodes)
 }
 
