@@ -208,7 +208,8 @@ impl Node {
     /// **Two processes must never have the same node id**, since each would try to remove the other.
     /// A node that was removed on purpose becomes a voter again by this call.
     ///
-    /// After an error, a change may still take effect, and you can repeat the call.
+    /// After an error, a change may still take effect, and you can repeat the call. Calls that are
+    /// open at the same time run one after the other.
     pub fn become_voter(&self, timeout: Duration) -> Pending<Result<(), Error>> {
         let shared = Arc::clone(&self.0.shared);
         let local = self.0.identity.node.clone();
@@ -248,9 +249,9 @@ impl Node {
         changes: impl FnOnce(&dyn Fn(Change) -> Result<()>) -> Result<()> + Send + 'static,
     ) -> Pending<Result<(), Error>> {
         let Handle { shared, identity: Identity { cluster_id, node }, nodes, .. } = &*self.0;
-        let obstacle =
-            if goal == Goal::OwnVote { not_caught_up() } else { CHANGE_TIMED_OUT.into() };
         let (key, pending) = shared.with(|calls| {
+            let is_early = goal == Goal::OwnVote && !calls.progress.is_caught_up;
+            let obstacle = if is_early { not_caught_up() } else { CHANGE_TIMED_OUT.into() };
             let key = calls.new_key(timeout);
             (key, calls.wait_for(goal, key, &obstacle))
         });
@@ -269,12 +270,12 @@ impl Node {
             let result = changes(&|change| {
                 if goes_on("") { client.ensure(&change) } else { Err("the call has ended".into()) }
             });
-            threads.with(|calls| calls.finish(key, result.map_err(Error::from_boxed)));
+            threads.with(|calls| calls.finish_change(goal, key, result));
         };
         let starter = Arc::clone(shared);
         let start = move || {
             if let Err(error) = thread::Builder::new().name("quorum-voters".into()).spawn(run) {
-                starter.with(|calls| calls.finish(key, Err(Error::from_boxed(error.into()))));
+                starter.with(|calls| calls.finish_change(goal, key, Err(error.into())));
             }
         };
         if goal == Goal::OwnVote {

@@ -3,7 +3,7 @@
 //! The thread of the host can hang in the disk or in the state machine. So it never holds this lock
 //! while it calls them, and another thread keeps the time limits.
 
-use super::super::host::error::{Error, ErrorKind};
+use super::super::host::error::{BoxError, Error, ErrorKind};
 use super::pending::{Pending, Promise, lock};
 use super::proposals::{Key, Proposals};
 use kafka_coordination::kraft::format::DynamicVoter;
@@ -55,6 +55,8 @@ pub(crate) struct Calls {
     waits: BTreeMap<Key, Wait>,
     /// What these calls do once the node has caught up.
     deferred: BTreeMap<Key, Job>,
+    /// One of those runs at a time, since a request to a peer that hangs outlasts its call.
+    is_job_running: bool,
     next_number: u64,
     /// When to warn, unless the node has reported by then.
     stuck_at: Instant,
@@ -101,6 +103,7 @@ impl Shared {
             busy_since: None,
             waits: BTreeMap::new(),
             deferred: BTreeMap::new(),
+            is_job_running: false,
             next_number: 0,
             stuck_at: now + WARNING_INTERVAL,
             timer_at: now,
@@ -121,10 +124,12 @@ impl Shared {
             self.timer.notify_one();
         }
         let wakers = take(&mut calls.proposals.wakers);
-        let jobs = calls.progress.is_caught_up.then(|| take(&mut calls.deferred));
+        let job = calls.next_job();
         drop(calls);
         wakers.into_iter().for_each(Waker::wake);
-        jobs.into_iter().flatten().for_each(|(_, job)| job());
+        if let Some(job) = job {
+            job();
+        }
         result
     }
 
@@ -208,10 +213,25 @@ impl Calls {
     }
 
     /// Runs `job` without the lock once the node has caught up, unless this call has ended by then.
+    /// It has to end with `finish_change`.
     pub(crate) fn defer(&mut self, key: Key, job: Job) {
         if self.waits.contains_key(&key) {
             self.deferred.insert(key, job);
         }
+    }
+
+    fn next_job(&mut self) -> Option<Job> {
+        if self.is_job_running || !self.progress.is_caught_up {
+            return None;
+        }
+        let (_, job) = self.deferred.pop_first()?;
+        self.is_job_running = true;
+        Some(job)
+    }
+
+    pub(crate) fn finish_change(&mut self, goal: Goal, key: Key, result: Result<(), BoxError>) {
+        self.is_job_running &= goal != Goal::OwnVote;
+        self.finish(key, result.map_err(Error::from_boxed));
     }
 
     pub(crate) fn is_awaited(&self, goal: Goal) -> bool {

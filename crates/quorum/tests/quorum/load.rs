@@ -205,11 +205,16 @@ fn dropped_calls_of_become_voter_keep_no_threads_and_still_take_effect() -> Resu
     let (first, _) = cluster.start(0)?;
     wait_until("the observer votes", || first.status().voters == cluster.nodes);
 
-    // The node has caught up, and has no quorum.
+    // The node has caught up, and each request to its only peer takes a fetch timeout.
     shut_down(&[first])?;
-    drop_calls();
-    thread::sleep(SHORT);
-    wait_until("only the last call goes on", || thread_count() == 1);
+    let _silent = std::net::TcpListener::bind(&cluster.addresses[0])?;
+    for _ in 0..10 {
+        drop_calls();
+        thread::sleep(SHORT / 10);
+        // One can be just ending.
+        assert!(thread_count() <= 2);
+    }
+    wait_until("the last call goes on", || thread_count() == 1);
     shut_down(&[observer])?;
     wait_until("no call goes on", || thread_count() == 0);
     Ok(())
