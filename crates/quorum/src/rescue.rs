@@ -13,8 +13,8 @@ use kafka_coordination::kraft::log::OffsetAndEpoch;
 use kafka_coordination::kraft::voters::{KRaftVersion, VoterSet};
 use kafka_coordination::kraft::{ElectionState, Persist};
 use kafka_coordination::{Clock, SystemClock};
-use std::fs;
-use std::path::{self, Path};
+use std::path::{self, Component, Path, PathBuf};
+use std::{fs, io};
 
 /// Makes the directory `to` the only voter of a **new quorum**, with the state of the directory `from`.
 /// Returns the new cluster id, with which no old node can join. The name for
@@ -52,13 +52,17 @@ fn run(
     state: &mut impl StateMachine,
 ) -> Result<String> {
     let source = open_with(from, FileDisk::open_read_only)?;
-    let former_id = storage::identity(&source)?.cluster_id;
+    let not_formatted = || {
+        Error::new(ErrorKind::NotFormatted, format!("{} has no file `identity`", from.display()))
+    };
+    let former_id = source.identity()?.ok_or_else(not_formatted)?.cluster_id;
     let (stored, _) = storage::recover(&source)
         .map_err(|error| format!("{} is damaged: {error}", from.display()))?;
     let end = stored.log.end();
     let Some(election) = stored.election.filter(|_| end.offset > 0) else {
         return Err(invalid(format!("{} has no records", from.display())).into());
     };
+    storage::warn_of_wildcard(&node);
     let mut target = open_target(from, to)?;
     // This comes first. No release formats a directory with this file, so after a crash the nodes
     // cannot found an empty quorum here.
@@ -88,9 +92,8 @@ fn run(
 
 /// Refuses a directory in which a rescue would replace or hide records.
 fn open_target(from: &Path, to: &Path) -> Result<FileDisk> {
-    let source = from.canonicalize()?;
-    let existing = path::absolute(to)?.ancestors().find_map(|it| it.canonicalize().ok());
-    if existing.is_some_and(|it| it.starts_with(source)) {
+    let to = &resolve(to)?;
+    if to.starts_with(from.canonicalize()?) {
         let message = format!("{} must be outside the source, which is only read", to.display());
         return Err(invalid(message).into());
     }
@@ -113,4 +116,18 @@ fn open_target(from: &Path, to: &Path) -> Result<FileDisk> {
         return Ok(target);
     };
     Err(Error::new(ErrorKind::AlreadyFormatted, format!("{} {obstacle}", to.display())).into())
+}
+
+/// The canonical form that a path has once its directories are created.
+fn resolve(path: &Path) -> io::Result<PathBuf> {
+    let mut resolved = PathBuf::new();
+    for component in path::absolute(path)?.components() {
+        if component == Component::ParentDir {
+            resolved.pop();
+        } else {
+            resolved.push(component);
+            resolved = resolved.canonicalize().unwrap_or(resolved);
+        }
+    }
+    Ok(resolved)
 }

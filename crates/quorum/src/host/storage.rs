@@ -140,12 +140,16 @@ pub(crate) fn store_new_identity(disk: &mut impl Disk, identity: &Identity) -> R
     if disk.identity()?.is_some() || disk.election()?.is_some() {
         return Err(Error::new(ErrorKind::AlreadyFormatted, "the disk is formatted already").into());
     }
-    let host = identity.node.host();
+    warn_of_wildcard(&identity.node);
+    disk.store_synced_end_offset(0)?;
+    Ok(disk.store_identity(identity)?)
+}
+
+pub(crate) fn warn_of_wildcard(node: &DynamicVoter) {
+    let host = node.host();
     if host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_unspecified()) {
         tracing::warn!("{host} is a wildcard, at which no other machine reaches a node");
     }
-    disk.store_synced_end_offset(0)?;
-    Ok(disk.store_identity(identity)?)
 }
 
 /// Stores the bootstrap checkpoint. Each first voter gets the same one, and no later node gets any.

@@ -3,6 +3,7 @@
 use crate::cluster::{
     Cluster, Hooked, Log, Result, SHORT, WAIT, commit, in_parallel, shut_down, wait_until,
 };
+use crate::warnings::Warnings;
 use kafka_coordination_quorum::{Config, Error, ErrorKind, Node, StateMachine, rescue};
 use std::collections::BTreeMap;
 use std::fs;
@@ -120,21 +121,20 @@ fn a_copy_of_a_running_node_restores_the_commands_up_to_its_time() -> Result {
     let page = include_str!("../../../../docs/modules/kraft-operations.md");
     let script = page.split("```sh\n").find(|it| it.starts_with("mkdir \"$copy\"")).unwrap();
     let script = script.split("```").next().unwrap();
-    let cluster = Cluster::new(2, 1)?;
+    let cluster = Cluster::new(3, 1)?;
     fs::remove_dir_all(cluster.directory(1))?;
-    let mut config = cluster.config(0);
-    // It makes one snapshot.
-    config.records_per_snapshot = 20;
-    let log = Log::default();
-    let node = Node::start(config, log.clone())?;
-    (0..25).try_for_each(|_| commit(&node, "early").map(drop))?;
+    let (node, log) = cluster.start(0)?;
+    // This observer has no checkpoint.
+    let (observer, observed) = cluster.start(2)?;
+    commit(&observer, "early")?;
     let copies = thread::scope(|scope| {
         let copying = scope.spawn(|| {
             let copy = |number: usize| -> Result<_> {
                 let copy = cluster.directory(0).with_extension(number.to_string());
+                let (id, log) = [(0, &log), (2, &observed)][number % 2];
                 let count = log.commands().len();
                 let mut shell = Command::new("sh");
-                shell.args(["-ec", script]).env("directory", cluster.directory(0));
+                shell.args(["-ec", script]).env("directory", cluster.directory(id));
                 assert!(shell.env("copy", &copy).status()?.success());
                 Ok((copy, count))
             };
@@ -145,7 +145,7 @@ fn a_copy_of_a_running_node_restores_the_commands_up_to_its_time() -> Result {
         }
         copying.join().unwrap()
     })?;
-    shut_down(&[node])?;
+    shut_down(&[node, observer])?;
     for (copy, count) in copies {
         let mut state = Log::default();
         rescue_as(&cluster, &copy, 1, &mut state)?;
@@ -175,6 +175,15 @@ fn a_diverged_source_may_be_inside_its_target_and_a_result_can_be_rescued_again(
 }
 
 #[test]
+fn a_wildcard_as_the_new_address_is_logged() -> Result {
+    let warnings = Warnings::from_now();
+    let (cluster, _) = source()?;
+    rescue(cluster.directory(0), cluster.directory(1), 1, "[0::0]:1", &mut Log::default())?;
+    assert_eq!(warnings.count(&["0::0 is a wildcard"]), 1);
+    Ok(())
+}
+
+#[test]
 fn a_source_that_runs_is_damaged_or_has_no_records_leaves_no_target() -> Result {
     let (cluster, _) = source()?;
     let from = cluster.directory(0);
@@ -187,7 +196,7 @@ fn a_source_that_runs_is_damaged_or_has_no_records_leaves_no_target() -> Result 
     refuse(&from, ErrorKind::Other, "may use it");
     shut_down(&[node])?;
     refuse(&from.join("missing"), ErrorKind::NotFormatted, "missing");
-    refuse(from.parent().unwrap(), ErrorKind::NotFormatted, "not formatted");
+    refuse(from.parent().unwrap(), ErrorKind::NotFormatted, &cluster.name());
     refuse(&Cluster::new(1, 1)?.directory(0), ErrorKind::InvalidInput, "no records");
     for extension in ["log", "checkpoint"] {
         let path = file_with_extension(&from, extension);
@@ -212,7 +221,9 @@ fn a_target_with_the_files_of_a_node_stays_as_it_is_and_no_deletion_is_advised()
         assert!(error.kind() == kind && !error.to_string().contains("delete"), "{error:?}");
         assert_eq!([contents(&from), contents(&other.directory(0))], before);
     };
-    for to in [from.clone(), from.join("a/b"), link.join("a")] {
+    for to in
+        [from.clone(), from.join("a/b"), link.join("a"), from.with_file_name("missing/../0/a")]
+    {
         refuse(&to, ErrorKind::InvalidInput);
     }
     refuse(&other.directory(0), ErrorKind::AlreadyFormatted);
