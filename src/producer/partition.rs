@@ -360,8 +360,8 @@ impl PartitionProducers {
     /// Rejects a batch for a reason of the host, as on a follower or while the partition is offline.
     /// If clients retry after `code`, the producer's later batches get it too, until this one is
     /// stored. If the client gives it up instead, that hold lasts [up to a minute](super#refusals), and
-    /// no held batch, retry of one, or load extends it. The connection's other partitions go on.
-    /// O(log refusals).
+    /// no held batch, retry of one, or load extends it. But if a truncation removes the batch within five
+    /// minutes, its refusal holds again. The connection's other partitions go on. O(log refusals).
     ///
     /// Nothing else keeps an unknown producer from leaving a gap. So after that minute, its batches on
     /// this connection get `NOT_ENOUGH_REPLICAS` until it retries one or begins a new epoch.
