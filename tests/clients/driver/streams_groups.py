@@ -32,6 +32,8 @@ SHORT_INTERVALS = [
 ]
 # What the example broker logs when `--stall-plugin` takes effect.
 STALLED = "plugin call stalled"
+# How long the tool retries a deletion while the plugin call of an earlier one hangs.
+SECOND_DELETION_MS = 5000
 
 
 class Checks:
@@ -92,7 +94,7 @@ def barrier(report: Report, broker: Broker, launcher: Launcher, data: Path) -> N
     """With the example broker only: it is killed between the barrier write and the plugin call of a topology
     description, and between the call and the final write (`--stall-plugin`). The description is requested again and
     served. The deletion of the group is interrupted at the same two points, and the plugin's folder is empty
-    afterwards.
+    afterwards. While its call hangs, Java's Admin retries a second deletion.
     """
     client, checks = launcher(JAVA), Checks(report, launcher)
     stalls = 0
@@ -126,9 +128,15 @@ def barrier(report: Report, broker: Broker, launcher: Launcher, data: Path) -> N
 
     restart("--stall-plugin=before")
     checks.topology("it is served after a restart, without any member", instance)
+    second_admin = Tools(launcher)
+    report.check("a second admin lists the group", second_admin.run(LIST) == [GROUP])
     # The tool retries across the restarts.
     checks.tools.begin(f"{DELETE} --timeout {SECONDS * 1000}")
     stalled("a deletion is stopped between the barrier and the plugin call", 1)
+    printed = second_admin.run(f"{DELETE} --timeout {SECOND_DELETION_MS}")
+    # The tool first lists the groups, which must not be what has timed out.
+    has_timed_out = any(GROUP in line and "TimeoutException" in line for line in printed)
+    report.check("a second deletion is retried until its own timeout", has_timed_out, printed)
     restart("--stall-plugin=after")
     stalled("the plugin is called again, and the deletion is stopped before the final write", 0)
     restart()
