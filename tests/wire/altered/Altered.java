@@ -67,7 +67,7 @@ public final class Altered {
         ApiKeys.ADD_PARTITIONS_TO_TXN, ApiKeys.ALLOCATE_PRODUCER_IDS, ApiKeys.DESCRIBE_LOG_DIRS,
         ApiKeys.INITIALIZE_SHARE_GROUP_STATE, ApiKeys.READ_SHARE_GROUP_STATE, ApiKeys.WRITE_SHARE_GROUP_STATE,
         ApiKeys.DELETE_SHARE_GROUP_STATE, ApiKeys.READ_SHARE_GROUP_STATE_SUMMARY, ApiKeys.DESCRIBE_SHARE_GROUP_OFFSETS,
-        ApiKeys.SHARE_FETCH, ApiKeys.SHARE_ACKNOWLEDGE,
+        ApiKeys.SHARE_FETCH, ApiKeys.SHARE_ACKNOWLEDGE, ApiKeys.CREATE_TOPICS,
     };
     /** Alterations of a message, beside one that adds bytes and one that takes some away. */
     private static final int ALTERATIONS = 160;

@@ -114,6 +114,38 @@ pub(in crate::wire::validation) const CREATE_TOPICS: Message = Message {
     ..request::<CreateTopicsRequest>()
 };
 
+pub(in crate::wire::validation) const CREATE_TOPICS_RESPONSE: Message = Message {
+    flexible_from: 5,
+    fields: &[
+        Field::new("throttle_time_ms", INT32),
+        Field::new(
+            "topics",
+            Array(&Struct(&[
+                Field::new("name", String),
+                Field::new("topic_id", UUID).since(7),
+                Field::new("error_code", INT16),
+                Field::new("error_message", String).nullable(),
+                Field::tagged(0, "topic_config_error_code", INT16).since(5),
+                Field::new("num_partitions", INT32).since(5),
+                Field::new("replication_factor", INT16).since(5),
+                Field::new(
+                    "configs",
+                    Array(&Struct(&[
+                        Field::new("name", String),
+                        Field::new("value", String).nullable(),
+                        Field::new("read_only", BOOLEAN),
+                        Field::new("config_source", INT8),
+                        Field::new("is_sensitive", BOOLEAN),
+                    ])),
+                )
+                .since(5)
+                .nullable(),
+            ])),
+        ),
+    ],
+    ..response::<CreateTopicsRequest>()
+};
+
 pub(in crate::wire::validation) const DELETE_TOPICS: Message = Message {
     flexible_from: 4,
     fields: &[

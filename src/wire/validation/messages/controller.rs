@@ -3,12 +3,12 @@
 
 use crate::wire::validation::schema::FieldKind::{self, Array, Bytes, String, Struct};
 use crate::wire::validation::schema::{
-    BOOLEAN, Field, INT8, INT16, INT32, INT64, Message, NEVER, UUID, response,
+    BOOLEAN, Field, INT16, INT32, INT64, Message, NEVER, UUID, response,
 };
 use kafka_protocol::messages::{
     AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest,
-    CreateTopicsRequest, DescribeQuorumRequest, EnvelopeRequest, ProduceRequest,
-    SaslAuthenticateRequest, SaslHandshakeRequest,
+    DescribeQuorumRequest, EnvelopeRequest, ProduceRequest, SaslAuthenticateRequest,
+    SaslHandshakeRequest,
 };
 
 const THROTTLE_TIME_MS: Field = Field::new("throttle_time_ms", INT32);
@@ -71,37 +71,6 @@ pub(in crate::wire::validation) const RESPONSES: &[Message] = &[
         flexible_from: NEVER,
         fields: &[ERROR_CODE, Field::new("mechanisms", Array(&String))],
         ..response::<SaslHandshakeRequest>()
-    },
-    Message {
-        flexible_from: 5,
-        fields: &[
-            THROTTLE_TIME_MS,
-            Field::new(
-                "topics",
-                Array(&Struct(&[
-                    Field::new("name", String),
-                    Field::new("topic_id", UUID).since(7),
-                    ERROR_CODE,
-                    Field::new("error_message", String).nullable(),
-                    Field::tagged(0, "topic_config_error_code", INT16).since(5),
-                    Field::new("num_partitions", INT32).since(5),
-                    Field::new("replication_factor", INT16).since(5),
-                    Field::new(
-                        "configs",
-                        Array(&Struct(&[
-                            Field::new("name", String),
-                            Field::new("value", String).nullable(),
-                            Field::new("read_only", BOOLEAN),
-                            Field::new("config_source", INT8),
-                            Field::new("is_sensitive", BOOLEAN),
-                        ])),
-                    )
-                    .since(5)
-                    .nullable(),
-                ])),
-            ),
-        ],
-        ..response::<CreateTopicsRequest>()
     },
     Message {
         flexible_from: 2,

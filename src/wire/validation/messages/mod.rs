@@ -115,6 +115,7 @@ pub(super) const RESPONSES: &[Message] = &[
     data::FETCH_RESPONSE,
     data::LIST_OFFSETS_RESPONSE,
     cluster::API_VERSIONS_RESPONSE,
+    cluster::CREATE_TOPICS_RESPONSE,
     transactions::ADD_PARTITIONS_TO_TXN_RESPONSE,
     transactions::WRITE_TXN_MARKERS_RESPONSE,
     offsets::TXN_OFFSET_COMMIT_RESPONSE,
