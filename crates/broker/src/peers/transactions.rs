@@ -2,7 +2,7 @@
 //! coordinator, and `AddPartitionsToTxn` as the leader of a partition.
 //!
 //! As in Kafka, each API has one connection to each broker, with one request in flight. The next
-//! request carries whatever was queued meanwhile.
+//! request carries whatever was queued meanwhile, up to a limit on markers.
 
 use super::PeerConnection;
 use super::pool::unless_fenced;
@@ -15,7 +15,7 @@ use kafka_coordination::transaction::{MarkId, MarkOutcome, TransactionMarker};
 use kafka_coordination::wire::dispatch::AdmissionCall;
 use kafka_coordination::wire::transaction::{AdmissionBatch, MarkerBatch};
 use kafka_coordination::{ErrorCode, TopicPartition};
-use kafka_protocol::messages::RequestKind;
+use kafka_protocol::messages::{RequestKind, WriteTxnMarkersResponse};
 use kafka_protocol::protocol::Request;
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
@@ -25,11 +25,16 @@ use tokio::sync::{Notify, oneshot};
 
 /// Kafka's `request.timeout.ms`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The most markers in one request. Their leader has `REQUEST_TIMEOUT` to write all of them.
+const MAX_MARKERS: usize = 500;
 
 static UNREACHABLE_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The result of a transaction's marker in one partition.
 pub(crate) type MarkerResult = (MarkId, TopicPartition, MarkOutcome);
+
+/// A marker for one partition, with the coordinator that waits for its result.
+type QueuedMarker<S> = (S, MarkId, TransactionMarker, TopicPartition);
 
 /// The coordinator that has sent a marker.
 pub(crate) trait MarkerSource: Clone + Default + PartialEq + Send + Sync + 'static {
@@ -50,11 +55,11 @@ struct Channel<S> {
     /// The destination broker.
     node_id: i32,
     cache: Arc<MetadataCache>,
-    markers: Queue<MarkerBatch<S>>,
+    markers: Queue<Vec<QueuedMarker<S>>>,
     admissions: Queue<AdmissionBatch<oneshot::Sender<AdmissionOutcome>>>,
 }
 
-/// The batch for the next request.
+/// What waits for the next requests.
 #[derive(Debug, Default)]
 struct Queue<B> {
     batch: Mutex<Option<B>>,
@@ -105,9 +110,9 @@ impl<S: MarkerSource> TransactionChannels<S> {
         coordinator: &S,
         markers: Vec<(MarkId, TransactionMarker, TopicPartition)>,
     ) {
-        self.channel(leader_id).markers.push(|batch| {
+        self.channel(leader_id).markers.push(|queued| {
             for (mark, marker, partition) in markers {
-                batch.push(coordinator.clone(), mark, marker, partition);
+                queued.push((coordinator.clone(), mark, marker, partition));
             }
         });
     }
@@ -138,13 +143,22 @@ impl<S: MarkerSource> TransactionChannels<S> {
 impl<S: MarkerSource> Channel<S> {
     async fn send_markers(&self) {
         let mut connection = PeerConnection::to_brokers(&self.cache.node, "markers");
+        let mut limit = MAX_MARKERS;
         loop {
-            let batch = self.markers.take().await;
-            let response = self.call(&mut connection, 1..=2, batch.request()).await;
-            for (coordinator, mark, outcomes) in batch.outcomes(response.as_ref()) {
-                let results = outcomes
-                    .map(|(topic, index, it)| (mark, TopicPartition::new(topic, index), it));
-                coordinator.report(results.collect());
+            let mut waiting = self.markers.take().await.into_iter();
+            while waiting.len() > 0 {
+                let count = waiting.len().min(limit);
+                let batch = to_batch(waiting.by_ref().take(count));
+                let response = self.call(&mut connection, 1..=2, batch.request()).await;
+                if response.is_some() {
+                    limit = MAX_MARKERS.min(limit + 1);
+                } else {
+                    // A request that has outlasted its time limit would do so again, for ever.
+                    limit = count.div_ceil(2);
+                    // The others may have a new leader, and must not each wait for a timeout here.
+                    report(&to_batch(waiting.by_ref()), None);
+                }
+                report(&batch, response.as_ref());
             }
         }
     }
@@ -179,5 +193,22 @@ impl<S: MarkerSource> Channel<S> {
                 .warn(format_args!("broker {node_id} gets no requests for transactions: {error}"));
         };
         result.inspect_err(warn_unreachable).ok().map(|(response, _)| response)
+    }
+}
+
+fn to_batch<S: MarkerSource>(markers: impl Iterator<Item = QueuedMarker<S>>) -> MarkerBatch<S> {
+    let mut batch = MarkerBatch::new();
+    for (coordinator, mark, marker, partition) in markers {
+        batch.push(coordinator, mark, marker, partition);
+    }
+    batch
+}
+
+/// Without a response, the coordinators repeat these markers.
+fn report<S: MarkerSource>(batch: &MarkerBatch<S>, response: Option<&WriteTxnMarkersResponse>) {
+    for (coordinator, mark, outcomes) in batch.outcomes(response) {
+        let results =
+            outcomes.map(|(topic, index, it)| (mark, TopicPartition::new(topic, index), it));
+        coordinator.report(results.collect());
     }
 }

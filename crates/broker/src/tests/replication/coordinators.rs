@@ -2,6 +2,7 @@
 
 mod descriptions;
 mod share;
+mod slow_leader;
 
 use super::cluster::{Cluster, partition_change, topic_records, wait_until};
 use super::{BOTH_REPLICAS, MINUTE_MS, TWO_BROKERS, record, send};
