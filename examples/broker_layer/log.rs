@@ -82,9 +82,9 @@ impl<D: Disk> Log<D> {
     pub(crate) fn compact_if_due(&mut self, now: Timestamp) -> Result {
         let mut config = LogConfig::default();
         config.compact = self.file.length() > 2 * self.compacted_bytes + SLACK_BYTES;
+        // A marker stays for the delete retention, since it fences a former coordinator after a load.
         let plan = CleaningPlan::without_segments(self.state.offsets(), None, &config, now);
-        // No follower needs time to see a tombstone. A consumer of this log can miss one.
-        let Some(plan) = plan.map(CleaningPlan::without_delete_retention) else { return Ok(()) };
+        let Some(plan) = plan else { return Ok(()) };
         // Each round starts at offset 0, so it would never reach the keys that the map has no room for.
         let mut map = self.state.begin_cleaning(plan.with_map_bytes_max(usize::MAX))?;
         for (_, bytes) in self.batches.range(map.offsets()) {

@@ -1,6 +1,8 @@
 //! The sockets: a thread for each connection, which serves one request after the other.
 
+use crate::connection::Connection;
 use crate::disk::{Disk, SystemDisk};
+use crate::late_requests::is_dropped_after_close;
 use crate::server::{self, Server};
 use crate::{Result, peers};
 use kafka_coordination::ErrorCode;
@@ -59,20 +61,22 @@ pub(crate) fn accept(listener: &TcpListener, limit: usize, server: &Server<Syste
     })
 }
 
-fn serve(server: &Server<SystemDisk>, mut socket: TcpStream, client: SocketAddr) -> Result {
+pub(crate) fn serve<D: Disk>(server: &Server<D>, socket: TcpStream, client: SocketAddr) -> Result {
     configure(&socket, IDLE_TIMEOUT)?;
-    let mut order = ProduceOrder::default();
+    let (mut connection, mut order) = (Connection::new(socket), ProduceOrder::default());
     loop {
-        let frame = read_frame(&mut socket)?;
-        if let Some(response) = respond(server, &socket, client.ip(), frame, &mut order)? {
-            write_frame(&mut socket, &response)?;
+        let frame = read_frame(&mut connection)?;
+        let response = respond(server, &mut connection, client.ip(), frame, &mut order)?;
+        // A write after the close could fail, and the requests behind this one would be lost.
+        if let Some(response) = response.filter(|_| !connection.has_seen_close) {
+            write_frame(&mut connection.socket, &response)?;
         }
     }
 }
 
-pub(crate) fn respond<D: Disk>(
+fn respond<D: Disk>(
     server: &Server<D>,
-    socket: &TcpStream,
+    connection: &mut Connection,
     client: IpAddr,
     frame: Bytes,
     order: &mut ProduceOrder,
@@ -82,13 +86,6 @@ pub(crate) fn respond<D: Disk>(
         return Ok(Some(BytesMut::new()));
     }
     let mut preamble = Preamble::read(&frame)?;
-    // A coordinator closes the connection before it repeats a marker. If the first copy were written
-    // after the second, it could end the producer's next transaction.
-    // This check misses a copy only if the network delays or loses the close.
-    let turn = (preamble.api_key == ApiKey::WriteTxnMarkers as i16).then(|| server.markers.lock());
-    if turn.is_some() && is_closed(socket)? {
-        return Err(io::Error::from(ErrorKind::ConnectionAborted).into());
-    }
     let response = match wire::decode_request(frame) {
         // A newer client learns from a response of version 0 which versions it may use.
         Err(WireError::UnsupportedVersion { .. })
@@ -99,22 +96,15 @@ pub(crate) fn respond<D: Disk>(
             Some(server::api_versions(0).with_error_code(error).into())
         }
         Err(error) => return Err(error.into()),
-        Ok((header, request)) => server.respond(&header, request, client, order)?,
+        Ok((header, request)) => {
+            let is_late = &mut || is_dropped_after_close(&header) && connection.is_closed();
+            server.respond(&header, request, client, order, is_late)?
+        }
     };
     let Some(response) = response else { return Ok(None) };
     let mut frame = BytesMut::new();
     wire::encode_response(preamble, &response, &mut frame)?;
     Ok(Some(frame))
-}
-
-fn is_closed(socket: &TcpStream) -> io::Result<bool> {
-    socket.set_nonblocking(true)?;
-    let peeked = socket.peek(&mut [0]);
-    socket.set_nonblocking(false)?;
-    match peeked {
-        Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(false),
-        peeked => Ok(peeked? == 0),
-    }
 }
 
 /// Sends a request on a connection of its own, so that it waits behind no other.
@@ -131,7 +121,7 @@ fn configure(socket: &TcpStream, timeout: Duration) -> io::Result<()> {
     socket.set_write_timeout(Some(timeout))
 }
 
-fn read_frame(socket: &mut TcpStream) -> Result<Bytes> {
+pub(crate) fn read_frame(socket: &mut impl Read) -> Result<Bytes> {
     let mut length = [0; 4];
     socket.read_exact(&mut length)?;
     let length = u32::from_be_bytes(length);
@@ -146,6 +136,6 @@ fn read_frame(socket: &mut TcpStream) -> Result<Bytes> {
     Ok(frame.into())
 }
 
-fn write_frame(socket: &mut TcpStream, frame: &[u8]) -> Result {
+pub(crate) fn write_frame(socket: &mut impl Write, frame: &[u8]) -> Result {
     Ok(socket.write_all(&[&u32::try_from(frame.len())?.to_be_bytes(), frame].concat())?)
 }

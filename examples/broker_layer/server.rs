@@ -28,6 +28,8 @@ const OWN_APIS: [(ApiKey, RangeInclusive<i16>); 3] =
     [(ApiKey::ApiVersions, 0..=4), (ApiKey::Metadata, 0..=13), (ApiKey::CreateTopics, 2..=7)];
 
 type Locked<'a, D> = MutexGuard<'a, Broker<D>>;
+/// Whether a request must be dropped, since its connection is closed. It never waits.
+type IsLate<'a> = &'a mut dyn FnMut() -> bool;
 
 pub(crate) struct Server<D> {
     pub(crate) node: Node,
@@ -36,8 +38,6 @@ pub(crate) struct Server<D> {
     broker: Mutex<Broker<D>>,
     /// It wakes the fetches, the timer and the senders of markers.
     changed: Condvar,
-    /// Its holder serves a `WriteTxnMarkers` request. Take it before the broker's lock.
-    pub(crate) markers: Mutex<()>,
     /// The longest wait of a fetch, which keeps its connection even if the client has gone.
     pub(crate) max_wait_ms: i32,
 }
@@ -50,7 +50,6 @@ impl<D: Disk> Server<D> {
             brokers,
             broker: Mutex::new(broker),
             changed: Condvar::new(),
-            markers: Mutex::new(()),
             max_wait_ms: 60_000,
         }
     }
@@ -106,6 +105,7 @@ impl<D: Disk> Server<D> {
         mut request: RequestKind,
         client: IpAddr,
         order: &mut ProduceOrder,
+        is_late: IsLate<'_>,
     ) -> Result<Option<ResponseKind>> {
         let (image, shards) = (self.lock().topics.image.clone(), self.node.count.cast_unsigned());
         let is_valid = |regex: &str| patterns::compile(regex).is_some();
@@ -114,10 +114,10 @@ impl<D: Disk> Server<D> {
             .with_id_patterns(&patterns::compile);
         clear_internal_epochs(&mut request, &image);
         Ok(Some(match request {
-            RequestKind::Produce(it) => return self.produce(it, context, order),
+            RequestKind::Produce(it) => return self.produce(it, context, order, is_late),
             RequestKind::Fetch(it) => self.fetch(it, context).into(),
             RequestKind::ListOffsets(it) => {
-                self.exchange(Exchange::list_offsets(it, context), context).into()
+                self.exchange(Exchange::list_offsets(it, context), context, is_late).into()
             }
             RequestKind::ApiVersions(_) => api_versions(header.request_api_version).into(),
             RequestKind::Metadata(it) => self.metadata(&it, context, &image).into(),
@@ -136,13 +136,21 @@ impl<D: Disk> Server<D> {
                 }
                 response.into()
             }
-            it => self.exchange(Exchange::new(it, context).or(Err("an unknown API"))?, context),
+            it => {
+                let exchange = Exchange::new(it, context).or(Err("an unknown API"))?;
+                self.exchange(exchange, context, is_late)
+            }
         }))
     }
 
-    fn exchange<R>(&self, mut exchange: Exchange<R>, context: &Context<'_>) -> R {
+    fn exchange<R>(
+        &self,
+        mut exchange: Exchange<R>,
+        context: &Context<'_>,
+        is_late: IsLate<'_>,
+    ) -> R {
         while let Some((id, call)) = exchange.next_call() {
-            exchange.complete(id, self.run(call));
+            exchange.complete(id, self.run(call, is_late));
         }
         exchange.into_response(context)
     }
@@ -152,11 +160,12 @@ impl<D: Disk> Server<D> {
         request: ProduceRequest,
         context: &Context<'_>,
         order: &mut ProduceOrder,
+        is_late: IsLate<'_>,
     ) -> Result<Option<ResponseKind>> {
         let now = || self.lock().clock.timestamp();
         let mut exchange = order.begin(request, context, now());
         while let Some((id, call)) = exchange.next_call() {
-            exchange.complete(id, self.run(call));
+            exchange.complete(id, self.run(call, is_late));
         }
         order.end(&mut exchange, now());
         match exchange.into_response(context, 0) {
@@ -167,7 +176,7 @@ impl<D: Disk> Server<D> {
     }
 
     /// Runs a call, and waits for its reply without the lock.
-    fn run(&self, call: Call) -> Reply {
+    fn run(&self, call: Call, is_late: IsLate<'_>) -> Reply {
         if let Call::Admission(call) = call {
             thread::sleep(Duration::from_millis(call.backoff_ms().into()));
             let local_call = call.local_call();
@@ -175,10 +184,17 @@ impl<D: Disk> Server<D> {
             if coordinator != self.node.id {
                 return peers::verify(self, coordinator, call);
             }
-            return call.finish_local(self.run(local_call.into()));
+            return call.finish_local(self.run(local_call.into(), is_late));
         }
         let (sender, reply) = mpsc::channel();
-        self.update(|broker| broker.start(call, Caller::Request(sender)));
+        self.update(|broker| {
+            // Before the lock, the sender's retry and its next request could overtake this check.
+            if is_late() {
+                _ = sender.send(ErrorCode::RequestTimedOut.into());
+            } else {
+                broker.start(call, Caller::Request(sender));
+            }
+        });
         reply.recv().unwrap_or_else(|_| ErrorCode::UnknownServerError.into())
     }
 

@@ -5,11 +5,13 @@ use crate::replica::{NOW, Replica};
 use kafka_coordination::log::{CleaningPlan, LogConfig};
 use kafka_coordination::{ErrorCode, TransactionVersion};
 
-fn compact(Replica { log, disk }: &mut Replica) {
+/// Runs one round, with Kafka's delete retention or with none.
+pub(crate) fn compact(Replica { log, disk }: &mut Replica, has_delete_retention: bool) {
     let mut config = LogConfig::default();
     config.compact = true;
     let plan = CleaningPlan::without_segments(log.offsets(), None, &config, NOW).unwrap();
-    let mut map = log.begin_cleaning(plan.without_delete_retention()).unwrap();
+    let plan = if has_delete_retention { plan } else { plan.without_delete_retention() };
+    let mut map = log.begin_cleaning(plan).unwrap();
     let offsets = map.offsets();
     for batch in disk.read().filter(|it| offsets.contains(&it.header().base_offset)) {
         assert!(map.add(&batch, None).unwrap().is_continue());
@@ -32,8 +34,8 @@ fn compact_and_reload(cluster: &mut Cluster) {
         let replica = cluster.replica(topic);
         let end_offset = replica.log.end_offset();
         // A marker stays until the round after the one that has removed its transaction's records.
-        compact(replica);
-        compact(replica);
+        compact(replica, false);
+        compact(replica, false);
         let count = replica.disk.batches.len();
         // The live record, its marker, the last marker, and the record of an open transaction.
         assert!(count <= 4, "{topic} keeps {count} batches");

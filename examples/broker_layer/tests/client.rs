@@ -8,9 +8,7 @@ use crate::topics::Node;
 use kafka_coordination::metadata::MetadataImage;
 use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
 use kafka_coordination::transaction::ProducerKey;
-use kafka_coordination::wire::bytes::BytesMut;
 use kafka_coordination::wire::dispatch::ProduceOrder;
-use kafka_coordination::wire::encode_request;
 use kafka_coordination::wire::kafka_protocol::messages::{
     AddPartitionsToTxnRequest, ApiKey, CreateTopicsRequest, EndTxnRequest, FetchRequest,
     InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, OffsetCommitRequest,
@@ -40,29 +38,77 @@ macro_rules! ask {
         }
     };
 }
+pub(super) use ask;
 
-fn topic() -> TopicName {
+pub(super) fn topic() -> TopicName {
     StrBytes::from_static_str(TOPIC).into()
 }
 
 /// The id is so long that a few commits make a compaction due.
-fn group() -> StrBytes {
+pub(super) fn group() -> StrBytes {
     "g".repeat(7000).into()
 }
 
-/// The frame of a `WriteTxnMarkers` that aborts the producer's transaction in partition 0.
-pub(super) fn abort_marker(producer: ProducerKey) -> BytesMut {
-    let topic =
-        WritableTxnMarkerTopic::default().with_name(topic()).with_partition_indexes(vec![0]);
-    let marker = WritableTxnMarker::default()
+/// It aborts the producer's transaction in partition 0 of a topic.
+pub(super) fn abort_marker(producer: ProducerKey, topic: TopicName) -> WritableTxnMarker {
+    let topic = WritableTxnMarkerTopic::default().with_name(topic).with_partition_indexes(vec![0]);
+    WritableTxnMarker::default()
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
-        .with_topics(vec![topic]);
-    let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
-    let header = RequestHeader::default().with_request_api_key(ApiKey::WriteTxnMarkers as i16);
-    let mut frame = BytesMut::new();
-    encode_request(&header.with_request_api_version(2), &request.into(), &mut frame).unwrap();
-    frame
+        .with_topics(vec![topic])
+}
+
+pub(super) fn init_producer(is_transactional: bool) -> InitProducerIdRequest {
+    let id = is_transactional.then(|| StrBytes::from_static_str(TRANSACTIONAL_ID).into());
+    InitProducerIdRequest::default().with_transactional_id(id).with_transaction_timeout_ms(600_000)
+}
+
+/// A producer's first batch for a partition.
+pub(super) fn first_batch(producer: ProducerKey, is_transactional: bool, value: &str) -> Vec<u8> {
+    let mut header = BatchHeader::new(SystemClock::new().timestamp());
+    header.producer_id = producer.id;
+    header.producer_epoch = producer.epoch;
+    header.base_sequence = 0;
+    header.is_transactional = is_transactional;
+    encode_records(header, [(&b""[..], Some(value.as_bytes()))]).unwrap()
+}
+
+pub(super) fn produce(partition: i32, batch: Vec<u8>, is_transactional: bool) -> ProduceRequest {
+    let id = is_transactional.then(|| StrBytes::from_static_str(TRANSACTIONAL_ID).into());
+    let data =
+        PartitionProduceData::default().with_index(partition).with_records(Some(batch.into()));
+    let data = TopicProduceData::default().with_name(topic()).with_partition_data(vec![data]);
+    ProduceRequest::default().with_acks(-1).with_topic_data(vec![data]).with_transactional_id(id)
+}
+
+pub(super) fn add_partitions(
+    producer: ProducerKey,
+    indexes: Vec<i32>,
+) -> AddPartitionsToTxnRequest {
+    let topic = AddPartitionsToTxnTopic::default().with_name(topic());
+    AddPartitionsToTxnRequest::default()
+        .with_v3_and_below_transactional_id(StrBytes::from_static_str(TRANSACTIONAL_ID).into())
+        .with_v3_and_below_producer_id(producer.id.into())
+        .with_v3_and_below_producer_epoch(producer.epoch)
+        .with_v3_and_below_topics(vec![topic.with_partitions(indexes)])
+}
+
+pub(super) fn commit_transaction(producer: ProducerKey) -> EndTxnRequest {
+    EndTxnRequest::default()
+        .with_transactional_id(StrBytes::from_static_str(TRANSACTIONAL_ID).into())
+        .with_producer_id(producer.id.into())
+        .with_producer_epoch(producer.epoch)
+        .with_committed(true)
+}
+
+pub(super) fn commit_offset(offset: i64) -> OffsetCommitRequest {
+    let partitions = vec![OffsetCommitRequestPartition::default().with_committed_offset(offset)];
+    let topic = OffsetCommitRequestTopic::default().with_name(topic()).with_partitions(partitions);
+    OffsetCommitRequest::default().with_group_id(group().into()).with_topics(vec![topic])
+}
+
+pub(super) fn header(api: ApiKey, version: i16) -> RequestHeader {
+    RequestHeader::default().with_request_api_key(api as i16).with_request_api_version(version)
 }
 
 pub(super) struct Client(pub(super) Server<SimulatedDisk>);
@@ -73,11 +119,12 @@ impl Client {
         Ok(Self(Server::new(Broker::open(disk, node)?, &ports)))
     }
 
-    fn ask(&self, api: ApiKey, version: i16, request: RequestKind) -> ResponseKind {
-        let header = RequestHeader::default().with_request_api_key(api as i16);
-        let (header, order) =
-            (header.with_request_api_version(version), &mut ProduceOrder::default());
-        self.0.respond(&header, request, [127, 0, 0, 1].into(), order).unwrap().unwrap()
+    pub(super) fn ask(&self, api: ApiKey, version: i16, request: RequestKind) -> ResponseKind {
+        let (client, order) = ([127, 0, 0, 1].into(), &mut ProduceOrder::default());
+        self.0
+            .respond(&header(api, version), request, client, order, &mut || false)
+            .unwrap()
+            .unwrap()
     }
 
     pub(super) fn create_topic(&self) {
@@ -93,9 +140,7 @@ impl Client {
     }
 
     pub(super) fn init_producer(&self, is_transactional: bool) -> ProducerKey {
-        let id = is_transactional.then(|| StrBytes::from_static_str(TRANSACTIONAL_ID).into());
-        let request = InitProducerIdRequest::default().with_transactional_id(id);
-        let response = ask!(self, InitProducerId, 5, request.with_transaction_timeout_ms(600_000));
+        let response = ask!(self, InitProducerId, 5, init_producer(is_transactional));
         assert_eq!(response.error_code, 0);
         ProducerKey::new(*response.producer_id, response.producer_epoch)
     }
@@ -108,53 +153,33 @@ impl Client {
         is_transactional: bool,
         value: &str,
     ) {
-        let mut header = BatchHeader::new(SystemClock::new().timestamp());
-        header.producer_id = producer.id;
-        header.producer_epoch = producer.epoch;
-        header.base_sequence = 0;
-        header.is_transactional = is_transactional;
-        let batch = encode_records(header, [(&b""[..], Some(value.as_bytes()))]).unwrap();
-        self.produce(partition, batch, is_transactional);
+        self.produce(partition, first_batch(producer, is_transactional, value), is_transactional);
     }
 
     pub(super) fn produce(&self, partition: i32, batch: Vec<u8>, is_transactional: bool) {
-        let id = is_transactional.then(|| StrBytes::from_static_str(TRANSACTIONAL_ID).into());
-        let data =
-            PartitionProduceData::default().with_index(partition).with_records(Some(batch.into()));
-        let data = TopicProduceData::default().with_name(topic()).with_partition_data(vec![data]);
-        let request = ProduceRequest::default().with_acks(-1).with_topic_data(vec![data]);
-        let response = ask!(self, Produce, 12, request.with_transactional_id(id));
+        let response = ask!(self, Produce, 12, produce(partition, batch, is_transactional));
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
 
     pub(super) fn add_partitions(&self, producer: ProducerKey, partitions: Vec<i32>) {
-        let topic = AddPartitionsToTxnTopic::default().with_name(topic());
-        let request = AddPartitionsToTxnRequest::default()
-            .with_v3_and_below_transactional_id(StrBytes::from_static_str(TRANSACTIONAL_ID).into())
-            .with_v3_and_below_producer_id(producer.id.into())
-            .with_v3_and_below_producer_epoch(producer.epoch)
-            .with_v3_and_below_topics(vec![topic.with_partitions(partitions)]);
-        let response = ask!(self, AddPartitionsToTxn, 3, request);
+        let response = ask!(self, AddPartitionsToTxn, 3, add_partitions(producer, partitions));
         let results = &response.results_by_topic_v3_and_below[0].results_by_partition;
         assert!(results.iter().all(|it| it.partition_error_code == 0));
     }
 
     pub(super) fn commit_transaction(&self, producer: ProducerKey) {
-        let request = EndTxnRequest::default()
-            .with_transactional_id(StrBytes::from_static_str(TRANSACTIONAL_ID).into())
-            .with_producer_id(producer.id.into())
-            .with_producer_epoch(producer.epoch);
-        assert_eq!(ask!(self, EndTxn, 5, request.with_committed(true)).error_code, 0);
+        assert_eq!(ask!(self, EndTxn, 5, commit_transaction(producer)).error_code, 0);
     }
 
     pub(super) fn commit_offset(&self, offset: i64) {
-        let partitions =
-            vec![OffsetCommitRequestPartition::default().with_committed_offset(offset)];
-        let topic =
-            OffsetCommitRequestTopic::default().with_name(topic()).with_partitions(partitions);
-        let request = OffsetCommitRequest::default().with_group_id(group().into());
-        let response = ask!(self, OffsetCommit, 8, request.with_topics(vec![topic]));
+        let response = ask!(self, OffsetCommit, 8, commit_offset(offset));
         assert_eq!(response.topics[0].partitions[0].error_code, 0);
+    }
+
+    /// Returns the marker's error code.
+    pub(super) fn write_marker(&self, marker: WritableTxnMarker) -> i16 {
+        let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
+        ask!(self, WriteTxnMarkers, 2, request).markers[0].topics[0].partitions[0].error_code
     }
 
     pub(super) fn committed_offset(&self) -> i64 {

@@ -1,26 +1,28 @@
-//! What no client can test: lost syncs, damaged files, a wrong start, and late markers.
+//! What no client can test: lost syncs, damaged files, a wrong start, and late requests.
 //!
 //! `tests/clients/driver/broker_layer.py` has the tests with sockets and with two brokers.
 
 mod client;
+mod closed_connections;
 mod markers;
 mod simulated_disk;
 
 use crate::broker::Broker;
 use crate::file::DurableFile;
 use crate::log::Log;
+use crate::peers;
 use crate::topics::{INTERNAL_TOPICS, Node};
-use crate::{network, peers};
 use client::Client;
-use kafka_coordination::broker::{LogValidator, PartitionLog, ValidBatch};
+use kafka_coordination::broker::{GroupShard, LogValidator, PartitionLog, Shard, ValidBatch};
 use kafka_coordination::codecs::Codecs;
-use kafka_coordination::producer::{BatchHeader, Compression, ProducerConfig, encode_records};
-use kafka_coordination::wire::dispatch::ProduceOrder;
+use kafka_coordination::log::LogConfig;
+use kafka_coordination::producer::{
+    BatchHeader, Compression, ProducerConfig, RecordBatch, encode_records,
+};
+use kafka_coordination::wire::kafka_protocol::protocol::StrBytes;
 use kafka_coordination::{ErrorCode, Timestamp, TopicId, TopicPartition};
 use simulated_disk::{Fault, SimulatedDisk, Stopped, Unsynced};
 use std::collections::BTreeSet;
-use std::io::Read;
-use std::net::{TcpListener, TcpStream};
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::mpsc;
 use std::thread;
@@ -247,28 +249,27 @@ fn a_compaction_reaches_the_end_of_a_log_with_more_than_128_mib_of_keys() {
     let file = DurableFile::create(&SimulatedDisk::default(), "log", &vec![0; 1 << 20]).unwrap();
     let mut log = Log::recover(TopicPartition::new("any", 0), file, &content.into(), now).unwrap();
     log.compact_if_due(now).unwrap();
-    let left = log.batches.values().filter(|batch| batch.len() > 1 << 20).count();
-    assert_eq!(left, 0, "tombstones are left");
+    // A tombstone gets its delete horizon, in place of its base timestamp, only if the round has mapped it.
+    let horizon = now.saturating_add(LogConfig::default().delete_retention_ms);
+    let horizons =
+        log.batches.values().map(|it| RecordBatch::read(it).unwrap().header().base_timestamp);
+    assert_eq!(horizons.collect::<Vec<_>>(), [horizon; 140]);
 }
 
 #[test]
-fn a_marker_that_its_sender_has_given_up_on_does_not_end_the_next_transaction() {
-    let client = Client::start(&formatted(ALONE), ALONE).unwrap();
+fn compaction_keeps_the_fence_against_a_former_coordinator() {
+    let disk = formatted(ALONE);
+    let client = Client::start(&disk, ALONE).unwrap();
     client.create_topic();
-    let producer = client.init_producer(true);
-    client.send(0, producer, true, "next");
+    let offsets = StrBytes::from_static_str(GroupShard::TOPIC).into();
+    let marker = client::abort_marker(client.init_producer(true), offsets);
+    assert_eq!(client.write_marker(marker.clone().with_coordinator_epoch(7)), 0);
+    (0..20).for_each(|offset| client.commit_offset(offset));
+    assert!(disk.files().values().all(|file| file.len() < 40_000), "no compaction has run");
 
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let sender = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-    let (mut socket, address) = listener.accept().unwrap();
-    drop(sender);
-    assert_eq!(socket.read(&mut [0]).unwrap(), 0);
-    let (marker, order) = (client::abort_marker(producer).freeze(), &mut ProduceOrder::default());
-    let response = network::respond(&client.0, &socket, address.ip(), marker, order);
-
-    client.commit_transaction(producer);
-    assert_eq!(client.consume(0), ["next"]);
-    assert!(response.is_err());
+    let client = Client::start(&disk, ALONE).unwrap();
+    let code = client.write_marker(marker.with_coordinator_epoch(6));
+    assert_eq!(code, ErrorCode::TransactionCoordinatorFenced.code());
 }
 
 #[test]

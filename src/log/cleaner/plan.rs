@@ -158,6 +158,10 @@ impl CleaningPlan {
 
     /// Removes tombstones, and the markers of transactions without batches, in this round. Only for
     /// a log without followers or consumers, which would miss them.
+    ///
+    /// A load learns a producer's coordinator epoch from its markers. Without them the log accepts a
+    /// former coordinator's late marker, which ends the next transaction below `transaction.version`
+    /// 2. So do not use this for a log that gets markers from other brokers.
     pub const fn without_delete_retention(mut self) -> Self {
         self.has_delete_retention = false;
         self

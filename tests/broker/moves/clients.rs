@@ -1,10 +1,11 @@
 //! For each input partition, an idempotent producer fills it, and a member of a group copies it in
 //! transactions. Each has one request in flight, and panics at an error that a real client would not retry.
+//! It closes the connection of a request that has timed out, and then repeats that request.
 
-use super::logs::intact_batches;
 use super::requests::{self, Member, Name};
-use super::world::{INPUT, OUTPUT, SHARDS, Task, World, receive};
+use super::world::{INPUT, OUTPUT, SHARDS, Task, World};
 use kafka_coordination::broker::{GroupShard, Shard};
+use kafka_coordination::producer::RecordBatch;
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::wire::kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_coordination::wire::kafka_protocol::messages::{
@@ -14,6 +15,7 @@ use kafka_coordination::wire::kafka_protocol::protocol::StrBytes;
 use kafka_coordination::{ErrorCode, TopicPartition, partition_of};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::iter;
 use std::rc::Rc;
 
 /// The copier of each input. They have different shards.
@@ -39,18 +41,19 @@ pub(super) type Inputs = Rc<[Input; 2]>;
 
 /// Repeats a request until it gets no retriable error. Returns the response, and its error.
 macro_rules! ask {
-    ($client:expr, $to:expr, $api:ident $version:literal, $request:expr, |$it:ident| $code:expr) => {
+    ($client:expr, $to:expr, $api:ident $version:tt, $request:expr, |$it:ident| $code:expr) => {
         loop {
             let response = $client.send($to, ApiKey::$api, $version, $request.into()).await;
             if let Some(ResponseKind::$api($it)) = response {
                 let code = ErrorCode::from_code($code).unwrap();
-                if !code.is_retriable() {
+                if !code.is_retriable() && code != ErrorCode::ConcurrentTransactions {
                     break ($it, code);
                 }
             }
         }
     };
 }
+pub(super) use ask;
 
 #[track_caller]
 fn expect_success<T>((response, code): (T, ErrorCode)) -> T {
@@ -71,10 +74,19 @@ fn output_of(value: i64) -> TopicPartition {
     TopicPartition::new(OUTPUT, (value % i64::from(SHARDS)) as i32)
 }
 
+pub(super) fn batches(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatch<'_>> {
+    iter::from_fn(move || {
+        let (batch, rest) = (!bytes.is_empty()).then(|| RecordBatch::read_first(bytes).unwrap())?;
+        batch.check_checksum().unwrap();
+        bytes = rest;
+        Some(batch)
+    })
+}
+
 /// The values of a response to `Fetch`, without those of aborted transactions.
-fn committed_values(data: &PartitionData) -> Vec<i64> {
+pub(super) fn committed_values(data: &PartitionData) -> Vec<i64> {
     let (mut aborting, mut values) = (BTreeSet::new(), Vec::new());
-    for batch in intact_batches(data.records.as_deref().unwrap_or_default()) {
+    for batch in batches(data.records.as_deref().unwrap_or_default()) {
         let header = batch.header();
         let mut aborted = data.aborted_transactions.iter().flatten();
         if aborted.any(|it| it.first_offset == header.base_offset) {
@@ -90,26 +102,41 @@ fn committed_values(data: &PartitionData) -> Vec<i64> {
     values
 }
 
-struct Client {
-    world: Rc<World>,
+fn shard_of(name: Name) -> TopicPartition {
+    TopicPartition::new(GroupShard::TOPIC, partition_of(name, SHARDS).cast_signed())
+}
+
+pub(super) struct Client {
+    pub(super) world: Rc<World>,
     inputs: Inputs,
     index: i32,
-    name: Name,
     input: TopicPartition,
-    /// The group and the transactional id have the same coordinator, since their names are equal.
-    shard: TopicPartition,
+    /// The transactional id, and its shard.
+    pub(super) name: Name,
+    pub(super) shard: TopicPartition,
+    pub(super) group: Name,
+    pub(super) group_shard: TopicPartition,
+    /// Whether it uses `transaction.version` 1, as librdkafka does.
+    is_version_1: bool,
+    /// The next sequence of each output.
+    sequences: RefCell<[i32; 2]>,
 }
 
 impl Client {
-    fn new(world: &Rc<World>, inputs: &Inputs, index: i32) -> Self {
+    pub(super) fn new(world: &Rc<World>, inputs: &Inputs, index: i32) -> Self {
         let name = NAMES[index as usize];
+        let group = if world.splits_shards { NAMES[1 - index as usize] } else { name };
         Self {
             world: Rc::clone(world),
             inputs: Rc::clone(inputs),
             index,
-            name,
             input: TopicPartition::new(INPUT, index),
-            shard: TopicPartition::new(GroupShard::TOPIC, partition_of(name, SHARDS).cast_signed()),
+            name,
+            shard: shard_of(name),
+            group,
+            group_shard: shard_of(group),
+            is_version_1: world.is_scripted || world.one_in(2),
+            sequences: RefCell::default(),
         }
     }
 
@@ -117,8 +144,8 @@ impl Client {
         &self.inputs[self.index as usize]
     }
 
-    /// Takes the leader from the metadata of any broker. Returns `None` if no response comes.
-    async fn send(
+    /// Returns `None` if no response comes.
+    pub(super) async fn send(
         &self,
         partition: &TopicPartition,
         api: ApiKey,
@@ -127,15 +154,15 @@ impl Client {
     ) -> Option<ResponseKind> {
         let world = &*self.world;
         world.sleep(1).await;
-        let leader = world.leader_at(world.any_broker(), partition);
-        // A rebalance takes long. A late `InitProducerId` would fence its own sender, as in Kafka.
-        let waits = matches!(api, ApiKey::JoinGroup | ApiKey::SyncGroup | ApiKey::InitProducerId);
+        let leader = world.find_leader(partition)?;
+        // A rebalance takes long.
+        let waits = matches!(api, ApiKey::JoinGroup | ApiKey::SyncGroup);
         let deadline = world.now().saturating_add(REQUEST_TIMEOUT_MS);
-        receive(world.send(leader, api, version, request), || !waits && world.now() > deadline)
-            .await
+        let connection = world.send(leader, api, version, request);
+        connection.receive(|| !waits && world.now() > deadline).await
     }
 
-    async fn init_producer(&self, name: Option<Name>) -> ProducerKey {
+    pub(super) async fn init_producer(&self, name: Option<Name>) -> ProducerKey {
         let request = || requests::init_producer(name);
         let it = expect_success(
             ask!(self, &self.shard, InitProducerId 5, request(), |it| it.error_code),
@@ -188,7 +215,7 @@ impl Client {
         expect_success(response).topics[0].partitions[0].offset
     }
 
-    async fn fetch(&self, partition: &TopicPartition, offset: i64) -> PartitionData {
+    pub(super) async fn fetch(&self, partition: &TopicPartition, offset: i64) -> PartitionData {
         let response = ask!(self, partition, Fetch 12, requests::fetch(partition, offset), |it| {
             it.responses[0].partitions[0].error_code
         });
@@ -196,9 +223,9 @@ impl Client {
     }
 
     /// It waits while a transaction has a pending offset.
-    async fn committed_offset(&self) -> i64 {
-        let request = || requests::fetch_offset(self.name, self.index);
-        let response = ask!(self, &self.shard, OffsetFetch 7, request(), |it| {
+    pub(super) async fn committed_offset(&self) -> i64 {
+        let request = || requests::fetch_offset(self.group, self.index);
+        let response = ask!(self, &self.group_shard, OffsetFetch 7, request(), |it| {
             if it.error_code == 0 { it.topics[0].partitions[0].error_code } else { it.error_code }
         });
         expect_success(response).topics[0].partitions[0].committed_offset.max(0)
@@ -207,18 +234,18 @@ impl Client {
     async fn join(&self) -> Member {
         let mut id = StrBytes::default();
         loop {
-            let request = || requests::join(self.name, &id);
+            let request = || requests::join(self.group, &id);
             let (joined, code) =
-                ask!(self, &self.shard, JoinGroup 5, request(), |it| it.error_code);
+                ask!(self, &self.group_shard, JoinGroup 5, request(), |it| it.error_code);
             if code == ErrorCode::MemberIdRequired {
                 id = joined.member_id;
             } else if code == ErrorCode::UnknownMemberId {
                 id = StrBytes::default();
             } else if !must_rejoin(code) {
                 let member = Member { id: joined.member_id, generation: joined.generation_id };
-                let request = || requests::sync(self.name, &member);
+                let request = || requests::sync(self.group, &member);
                 if !must_rejoin(
-                    ask!(self, &self.shard, SyncGroup 3, request(), |it| it.error_code).1,
+                    ask!(self, &self.group_shard, SyncGroup 3, request(), |it| it.error_code).1,
                 ) {
                     return member;
                 }
@@ -235,7 +262,10 @@ impl Client {
             if values.is_empty() {
                 continue;
             }
-            self.produce_outputs(producer, &values).await;
+            if !self.try_produce_outputs(producer, &values).await {
+                producer = self.abort_and_bump(producer).await;
+                continue;
+            }
             let next = position + values.len() as i64;
             let is_member = self.commit_offset(producer, &member, next).await;
             let commits = is_member && !self.world.one_in(5);
@@ -244,8 +274,10 @@ impl Client {
                 position = next;
             }
             if !is_member || self.world.one_in(4) {
-                let request = || requests::leave(self.name, &member);
-                must_rejoin(ask!(self, &self.shard, LeaveGroup 2, request(), |it| it.error_code).1);
+                let request = || requests::leave(self.group, &member);
+                must_rejoin(
+                    ask!(self, &self.group_shard, LeaveGroup 2, request(), |it| it.error_code).1,
+                );
                 member = self.join().await;
             }
             // Otherwise the next transaction starts while the markers are still being written.
@@ -255,31 +287,90 @@ impl Client {
         }
     }
 
-    async fn produce_outputs(&self, producer: ProducerKey, values: &[i64]) {
-        for (index, &value) in values.iter().enumerate() {
+    pub(super) async fn add_partition(&self, producer: ProducerKey, output: &TopicPartition) {
+        let request = || requests::add_partition(self.name, producer, output);
+        expect_success(ask!(self, &self.shard, AddPartitionsToTxn 3, request(), |it| {
+            it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+        }));
+    }
+
+    pub(super) async fn produce_outputs(&self, producer: ProducerKey, values: &[i64]) {
+        assert!(self.try_produce_outputs(producer, values).await);
+    }
+
+    /// Returns `false` if the transaction has to be aborted. With version 1, a late copy of a stored
+    /// batch can begin a verification, which then refuses the next sequence. Kafka does so too.
+    pub(super) async fn try_produce_outputs(&self, producer: ProducerKey, values: &[i64]) -> bool {
+        let mut added = BTreeSet::new();
+        for &value in values {
             let output = &output_of(value);
-            // Each transaction has a new producer epoch, so its sequences start at 0.
-            let sequence = values[..index].iter().filter(|it| output_of(**it) == *output).count();
-            let request =
-                || requests::produce(output, Some(self.name), producer, sequence as i32, value);
-            expect_success(ask!(self, output, Produce 12, request(), |it| {
+            let is_first = added.insert(output.partition);
+            if self.is_version_1 && is_first {
+                self.add_partition(producer, output).await;
+            }
+            let sequence = self.sequences.borrow()[output.partition as usize];
+            let request = || requests::produce(output, Some(self.name), producer, sequence, value);
+            let version = if self.is_version_1 { 11 } else { 12 };
+            let (response, code) = ask!(self, output, Produce version, request(), |it| {
                 it.responses[0].partition_responses[0].error_code
-            }));
+            });
+            let message = &response.responses[0].partition_responses[0].error_message;
+            let is_blocked = code == ErrorCode::OutOfOrderSequenceNumber
+                && message
+                    .as_ref()
+                    .is_some_and(|it| it.contains(&format!("sent {sequence} before")));
+            // Any other gap in the sequences would be a lost batch.
+            if self.is_version_1 && is_first && is_blocked {
+                return false;
+            }
+            expect_success((response, code));
+            self.sequences.borrow_mut()[output.partition as usize] += 1;
         }
+        true
+    }
+
+    /// Aborts the transaction, and gets a new epoch, as the Java client and librdkafka do (KIP-360).
+    pub(super) async fn abort_and_bump(&self, producer: ProducerKey) -> ProducerKey {
+        self.end_transaction(producer, false).await;
+        self.sequences.take();
+        self.init_producer(Some(self.name)).await
     }
 
     /// Returns whether the group still has this member.
-    async fn commit_offset(&self, producer: ProducerKey, member: &Member, offset: i64) -> bool {
-        let request = || requests::commit_offset(self.name, producer, member, self.index, offset);
-        let (_, code) = ask!(self, &self.shard, TxnOffsetCommit 5, request(), |it| {
+    pub(super) async fn commit_offset(
+        &self,
+        producer: ProducerKey,
+        member: &Member,
+        offset: i64,
+    ) -> bool {
+        let Self { name, group, index, .. } = *self;
+        if self.is_version_1 {
+            let request = || requests::add_offsets(name, group, producer);
+            let added = ask!(self, &self.shard, AddOffsetsToTxn 3, request(), |it| it.error_code);
+            expect_success(added);
+        }
+        let request = || requests::commit_offset(name, group, producer, member, index, offset);
+        let version = if self.is_version_1 { 3 } else { 5 };
+        let (_, code) = ask!(self, &self.group_shard, TxnOffsetCommit version, request(), |it| {
             it.topics[0].partitions[0].error_code
         });
         !must_rejoin(code)
     }
 
-    async fn end_transaction(&self, producer: ProducerKey, commits: bool) -> ProducerKey {
+    pub(super) async fn end_transaction(
+        &self,
+        producer: ProducerKey,
+        commits: bool,
+    ) -> ProducerKey {
         let request = || requests::end_transaction(self.name, producer, commits);
-        let it = expect_success(ask!(self, &self.shard, EndTxn 5, request(), |it| it.error_code));
+        let version = if self.is_version_1 { 3 } else { 5 };
+        let ended = ask!(self, &self.shard, EndTxn version, request(), |it| it.error_code);
+        let it = expect_success(ended);
+        if self.is_version_1 {
+            return producer;
+        }
+        // The next transaction has a new producer epoch, so its sequences start at 0.
+        self.sequences.take();
         ProducerKey::new(*it.producer_id, it.producer_epoch)
     }
 

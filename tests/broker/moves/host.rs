@@ -1,17 +1,20 @@
 //! The state of one broker: it follows the assignment, starts each call, and polls its shards.
 
 use super::Mistake;
+use super::assignment::Assignment;
 use super::logs::OwnedLogs;
 use super::storage::Storage;
-use super::world::{Assignment, World};
+use super::world::{World, broker_of};
 use crate::shards::{Output, Shards};
 use crate::writes;
 use kafka_coordination::broker::{GroupShard, LogValidator, Shard, TransactionShard};
 use kafka_coordination::group::{GroupConfig, GroupEnv};
+use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::transaction::{MarkId, TransactionConfig, TransactionMarker};
 use kafka_coordination::wire::dispatch::{Call, Reply};
 use kafka_coordination::{ErrorCode, SeededRandom, TopicPartition};
 use std::collections::BTreeMap;
+use std::mem;
 use std::rc::Rc;
 use std::sync::mpsc::Sender;
 
@@ -25,7 +28,7 @@ pub(super) struct Broker {
     world: Rc<World>,
     random: SeededRandom,
     /// What this process has applied.
-    assignment: Assignment,
+    pub(super) assignment: Rc<Assignment>,
     pub(super) logs: OwnedLogs,
     /// By their partition number.
     shards: BTreeMap<i32, Shards<Caller>>,
@@ -33,13 +36,14 @@ pub(super) struct Broker {
 }
 
 impl Broker {
-    pub(super) fn new(world: Rc<World>, id: i32) -> Self {
+    pub(super) fn new(world: Rc<World>, node: usize) -> Self {
         Self {
-            id,
+            id: broker_of(node),
             random: SeededRandom::new(world.pick(0..usize::MAX) as u64),
-            assignment: Assignment::new(),
+            assignment: Rc::default(),
             logs: OwnedLogs {
-                storage: Storage::new(Rc::clone(&world), id),
+                storage: Storage::new(Rc::clone(&world), node),
+                image: ClusterImage::new(),
                 logs: BTreeMap::new(),
                 loads: 0,
             },
@@ -49,10 +53,21 @@ impl Broker {
         }
     }
 
-    pub(super) fn apply(&mut self, assignment: &Assignment) {
-        for (partition, &owner) in assignment {
+    pub(super) fn apply(&mut self, assignment: &Rc<Assignment>) {
+        if Rc::ptr_eq(&self.assignment, assignment) {
+            return;
+        }
+        let earlier = mem::replace(&mut self.assignment, Rc::clone(assignment));
+        for delta in &assignment.topics[earlier.topics.len()..] {
+            let changes = self.logs.image.apply(delta).unwrap();
+            for index in self.shard_numbers() {
+                self.with_shards(index, |it, _, env| it.groups.image_changed(&changes, env));
+            }
+        }
+        self.logs.logs.retain(|partition, _| assignment.leader(partition).is_some());
+        for (partition, owner) in &assignment.owners {
             // The version also shows a partition that has moved away and back.
-            if self.assignment.insert(partition.clone(), owner) == Some(owner) {
+            if earlier.owners.get(partition) == Some(owner) {
                 continue;
             }
             let is_owner = owner.broker == self.id;
@@ -81,7 +96,12 @@ impl Broker {
         let groups = self.logs.load(index, version, now, new_groups)?;
         let new_transactions = |epoch| TransactionShard::new(transaction_config, epoch);
         let transactions = self.logs.load(index, version, now, new_transactions)?;
-        Some(Shards::new(index, groups, transactions, self.logs.storage.reserve_producer_ids()))
+        let producer_ids = self.logs.storage.reserve_producer_ids(1 << 32);
+        Some(Shards::new(index, groups, transactions, producer_ids))
+    }
+
+    fn shard_numbers(&self) -> Vec<i32> {
+        self.shards.keys().copied().collect()
     }
 
     fn resign(&mut self, index: i32) {
@@ -126,7 +146,7 @@ impl Broker {
             Call::Group(_) | Call::Transaction(_) => ErrorCode::NotCoordinator.into(),
             // A broker may have no shard to take an id from.
             Call::NewProducerId => {
-                Reply::producer_id(Ok(self.logs.storage.reserve_producer_ids().start))
+                Reply::producer_id(Ok(self.logs.storage.reserve_producer_ids(1).start))
             }
             Call::Append(call) => {
                 let call = call.validate(&LogValidator::default(), now, &mut |_, _| None);
@@ -147,7 +167,7 @@ impl Broker {
 
     /// Handles the deadlines that are due, and polls all shards.
     pub(super) fn poll_all(&mut self) {
-        for index in self.shards.keys().copied().collect::<Vec<_>>() {
+        for index in self.shard_numbers() {
             self.with_shards(index, |shards, _, env| {
                 if shards.next_deadline().is_some_and(|deadline| deadline <= env.now) {
                     shards.handle_timeout(env);
@@ -176,8 +196,8 @@ impl Broker {
         call: impl FnOnce(&mut Shards<Caller>, &mut OwnedLogs, &mut GroupEnv<'_>) -> T,
     ) -> Option<T> {
         let Self { world, random, .. } = self;
-        let env =
-            &mut GroupEnv { now: world.now(), time: world.time(), image: &world.image, random };
+        let image = &self.logs.image.clone();
+        let env = &mut GroupEnv { now: world.now(), time: world.time(), image, random };
         Some(call(self.shards.get_mut(&index)?, &mut self.logs, env))
     }
 }

@@ -3,11 +3,11 @@
 use super::storage::{Storage, Takeover};
 use crate::shards::{Logs, Store};
 use kafka_coordination::broker::{PartitionLog, Shard};
+use kafka_coordination::metadata::{ClusterImage, MetadataImage};
 use kafka_coordination::producer::{FirstSequence, ProducerConfig, RecordBatch};
 use kafka_coordination::wire::bytes::Bytes;
-use kafka_coordination::{Timestamp, TopicPartition};
+use kafka_coordination::{Timestamp, TopicIdPartition, TopicPartition};
 use std::collections::BTreeMap;
-use std::iter;
 
 /// The leader epoch of a client's topic, whatever the epoch of its claim.
 pub(super) const LEADER_EPOCH: i32 = 0;
@@ -16,6 +16,8 @@ pub(super) struct Log {
     pub(super) state: PartitionLog,
     /// By their last offset.
     pub(super) batches: BTreeMap<i64, Bytes>,
+    /// It names the partition in the storage.
+    id: TopicIdPartition,
     /// The epoch of the claim, which names the file that this broker writes.
     epoch: i32,
     /// The value of `OwnedLogs::loads` before this log was loaded.
@@ -24,37 +26,32 @@ pub(super) struct Log {
 
 pub(super) struct OwnedLogs {
     pub(super) storage: Storage,
+    /// The topics of the assignment that this process has applied.
+    pub(super) image: ClusterImage,
     pub(super) logs: BTreeMap<TopicPartition, Log>,
     /// How many logs this process has loaded.
     pub(super) loads: u64,
 }
 
-/// The batches before the first one that is torn.
-pub(super) fn intact_batches(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatch<'_>> {
-    iter::from_fn(move || {
-        let (batch, rest) = RecordBatch::read_first(bytes).ok()?;
-        bytes = rest;
-        batch.check_checksum().is_ok().then_some(batch)
-    })
-}
-
 /// Returns the new epoch and the log's bytes, or `None` if a later owner has claimed the partition.
-fn take_over(storage: &Storage, partition: &TopicPartition, version: u32) -> Option<(i32, Bytes)> {
-    let epoch = storage.claim(partition, version)?;
-    let Takeover { epoch: last_epoch, mut earlier } = storage.last_takeover(partition);
+pub(super) fn take_over(
+    storage: &Storage,
+    id: TopicIdPartition,
+    version: u32,
+) -> Option<(i32, Bytes)> {
+    let epoch = storage.claim(id, version)?;
+    let Takeover { epoch: last_epoch, mut earlier } = storage.last_takeover(id);
     let mut content = Vec::new();
     for &(epoch, length) in &earlier {
-        content.extend_from_slice(&storage.read(partition, epoch)[..length]);
+        content.extend_from_slice(&storage.read(id, epoch)[..length]);
     }
-    let last_file = storage.read(partition, last_epoch);
-    let length = intact_batches(&last_file).map(|it| it.bytes().len()).sum();
-    content.extend_from_slice(&last_file[..length]);
-    // The former owner may not have synced these batches, and this one acknowledges their retries.
-    storage.sync(partition, last_epoch);
-    earlier.push((last_epoch, length));
-    storage.store_takeover(partition, Takeover { epoch, earlier });
+    // The former owner may still add to this file, but it acknowledges nothing any more.
+    let last_file = storage.read(id, last_epoch);
+    content.extend_from_slice(&last_file);
+    earlier.push((last_epoch, last_file.len()));
+    storage.store_takeover(id, Takeover { epoch, earlier });
     // A later owner may have read less, so that these batches are not the partition's.
-    storage.has_claim(partition, epoch).then(|| (epoch, content.into()))
+    storage.has_claim(id, epoch).then(|| (epoch, content.into()))
 }
 
 impl OwnedLogs {
@@ -65,7 +62,9 @@ impl OwnedLogs {
         version: u32,
         now: Timestamp,
     ) -> Option<i32> {
-        let (epoch, content) = take_over(&self.storage, partition, version)?;
+        let topic_id = self.image.topic_by_name(&partition.topic).unwrap().id();
+        let id = TopicIdPartition::new(topic_id, partition.partition);
+        let (epoch, content) = take_over(&self.storage, id, version)?;
         let config = ProducerConfig::recommended().with_first_sequence(FirstSequence::Any);
         let mut state = PartitionLog::new(partition.clone(), config);
         let (mut batches, mut rest) = (BTreeMap::new(), &content[..]);
@@ -77,8 +76,8 @@ impl OwnedLogs {
         }
         state.advance_high_watermark(state.end_offset());
         state.set_leader_epoch(Some(LEADER_EPOCH));
-        self.logs
-            .insert(partition.clone(), Log { state, batches, epoch, earlier_loads: self.loads });
+        let log = Log { state, batches, id, epoch, earlier_loads: self.loads };
+        self.logs.insert(partition.clone(), log);
         self.loads += 1;
         Some(epoch)
     }
@@ -109,7 +108,7 @@ impl OwnedLogs {
 
     pub(super) fn check_claim(&mut self, partition: &TopicPartition) {
         if let Some(log) = self.logs.get_mut(partition)
-            && !self.storage.has_claim(partition, log.epoch)
+            && !self.storage.has_claim(log.id, log.epoch)
         {
             log.state.set_leader_epoch(None);
         }
@@ -122,17 +121,16 @@ impl Logs for OwnedLogs {
         partition: &TopicPartition,
         call: impl FnOnce(&mut PartitionLog, Store<'_>) -> T,
     ) -> Option<T> {
-        let Log { state, batches, epoch, .. } = self.logs.get_mut(partition)?;
+        let Log { state, batches, id, epoch, .. } = self.logs.get_mut(partition)?;
         let end_offset = state.end_offset();
         let result = call(state, &mut |batch| {
             let bytes = batch.parts().concat();
-            self.storage.append(partition, *epoch, &bytes);
-            self.storage.sync(partition, *epoch);
+            self.storage.append(*id, *epoch, &bytes);
             batches.insert(batch.header().last_offset(), bytes.into());
             Ok(())
         });
         if state.end_offset() > end_offset {
-            if self.storage.has_claim(partition, *epoch) {
+            if self.storage.has_claim(*id, *epoch) {
                 // The next owner claims before it reads, so it finds these batches.
                 state.advance_high_watermark(state.end_offset());
             } else {

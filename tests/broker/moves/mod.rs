@@ -1,21 +1,25 @@
 //! The host of "When a leader moves" in `docs/broker-layer.md`: three brokers on one storage, which
-//! drive `shards.rs` and `writes.rs` of `examples/broker_layer`.
+//! drive `shards.rs`, `writes.rs` and `late_requests.rs` of `examples/broker_layer`.
 //!
 //! | file | job |
 //! | --- | --- |
 //! | `logs.rs`, `host.rs`, `server.rs` | They are the host, and the guide quotes them. |
-//! | `storage.rs` | It is the shared storage, which accepts late and torn writes. |
-//! | `world.rs` | It moves partitions, and kills and suspends brokers. |
-//! | `clients.rs`, `requests.rs` | They copy records in transactions, and check each response. |
-//! | `fenced.rs` | It tests the replies of the example's two files, one case at a time. |
+//! | `storage.rs`, `assignment.rs`, `network.rs` | They are what the brokers share. The storage accepts late writes. |
+//! | `world.rs` | It moves partitions, and starts, kills and suspends brokers. |
+//! | `clients.rs`, `requests.rs` | They copy records in transactions of version 1 or 2, and check each response. |
+//! | `scripts.rs` | It has the cases that random runs reach seldom or never, such as compaction and changes of topics. |
+//! | `fenced.rs` | It tests the replies of `shards.rs` and `writes.rs`, one case at a time. |
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "as in a program")]
 
+mod assignment;
 mod clients;
 mod fenced;
 mod host;
 mod logs;
+mod network;
 mod requests;
+mod scripts;
 mod server;
 mod storage;
 mod world;
@@ -27,26 +31,40 @@ use std::panic;
 /// What a run leaves out of the guide's steps.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Mistake {
+    /// The storage returns a write whose sync has failed, and which a power failure takes.
+    ReadsUnsyncedWrites,
+    /// The storage returns a write that lacks one of its sectors.
+    ReadsTornWrites,
+    /// A topic has the claims and the files of an earlier one with its name.
+    StorageByName,
+    /// Step 1: any claim replaces one with the same version.
+    ClaimWithoutStart,
     /// Step 1: a former owner's write reaches the file of its successor.
     NoFence,
     /// Step 2: a load reads what older epochs have added since their successors' takeovers.
     LoadsLateWrites,
-    /// Step 2: a takeover does not sync what it has read.
-    TakesOverWithoutSync,
     /// Step 3: each broker counts its own epochs.
     EpochOfOneBroker,
     /// Step 3: two loads get the same producer ids.
     SharedProducerIds,
+    /// Step 3: a shard gets only 1,000 producer ids.
+    FewProducerIds,
     /// Step 4.
     NoCheckAfterWrite,
     /// Step 5.
     NoCheckBeforeCall,
     /// Step 5, only for a `Produce`.
     NoCheckBeforeProduce,
+    /// Step 5: a request takes effect after its sender has closed the connection.
+    ServesClosedConnections,
     /// Step 6.
     DropsShards,
     /// Step 6: a request goes on in a log that was loaded after it began.
     UsesLaterLog,
+    /// Step 7: a topic counts as deleted if the assignment that the broker has applied lacks it.
+    DeletedByOldAssignment,
+    /// Compaction removes a marker without waiting for the delete retention.
+    NoDeleteRetention,
 }
 
 #[test]
@@ -59,17 +77,21 @@ fn each_committed_record_is_copied_once_while_leaders_move() {
     assert!(copied > 10 * seeds(64).count(), "the clients have copied only {copied} records");
 }
 
+/// Only scripts find the other mistakes.
 #[test]
 fn a_host_whose_leaders_move_needs_each_step() {
     for mistake in [
+        Mistake::ReadsUnsyncedWrites,
+        Mistake::ReadsTornWrites,
+        Mistake::ClaimWithoutStart,
         Mistake::NoFence,
         Mistake::LoadsLateWrites,
-        Mistake::TakesOverWithoutSync,
         Mistake::EpochOfOneBroker,
         Mistake::SharedProducerIds,
         Mistake::NoCheckAfterWrite,
         Mistake::NoCheckBeforeCall,
         Mistake::NoCheckBeforeProduce,
+        Mistake::ServesClosedConnections,
         Mistake::DropsShards,
         Mistake::UsesLaterLog,
     ] {

@@ -1,4 +1,4 @@
-//! The requests of the tests, as a client of `transaction.version` 2 builds them.
+//! The requests of the tests, as a client builds them.
 
 use super::logs::LEADER_EPOCH;
 use super::world::INPUT;
@@ -6,12 +6,15 @@ use crate::replica::batch;
 use kafka_coordination::TopicPartition;
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::wire::kafka_protocol::messages::{
-    EndTxnRequest, FetchRequest, InitProducerIdRequest, JoinGroupRequest, LeaveGroupRequest,
-    ListOffsetsRequest, OffsetFetchRequest, ProduceRequest, SyncGroupRequest, TopicName,
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, FetchRequest,
+    InitProducerIdRequest, JoinGroupRequest, LeaveGroupRequest, ListOffsetsRequest,
+    OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, SyncGroupRequest, TopicName,
     TxnOffsetCommitRequest,
+    add_partitions_to_txn_request::AddPartitionsToTxnTopic,
     fetch_request::{FetchPartition, FetchTopic},
     join_group_request::JoinGroupRequestProtocol,
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
+    offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     offset_fetch_request::OffsetFetchRequestTopic,
     produce_request::{PartitionProduceData, TopicProduceData},
     sync_group_request::SyncGroupRequestAssignment,
@@ -19,7 +22,7 @@ use kafka_coordination::wire::kafka_protocol::messages::{
 };
 use kafka_coordination::wire::kafka_protocol::protocol::StrBytes;
 
-/// The group id and the transactional id of a copier.
+/// The group id or the transactional id of a copier.
 pub(super) type Name = &'static str;
 
 pub(super) struct Member {
@@ -107,8 +110,42 @@ pub(super) fn fetch_offset(name: Name, input: i32) -> OffsetFetchRequest {
         .with_topics(Some(vec![data.with_partition_indexes(vec![input])]))
 }
 
+pub(super) fn add_partition(
+    name: Name,
+    producer: ProducerKey,
+    partition: &TopicPartition,
+) -> AddPartitionsToTxnRequest {
+    let data = AddPartitionsToTxnTopic::default().with_name(topic(&partition.topic));
+    AddPartitionsToTxnRequest::default()
+        .with_v3_and_below_transactional_id(id(name))
+        .with_v3_and_below_producer_id(producer.id.into())
+        .with_v3_and_below_producer_epoch(producer.epoch)
+        .with_v3_and_below_topics(vec![data.with_partitions(vec![partition.partition])])
+}
+
+pub(super) fn add_offsets(
+    name: Name,
+    group: Name,
+    producer: ProducerKey,
+) -> AddOffsetsToTxnRequest {
+    AddOffsetsToTxnRequest::default()
+        .with_transactional_id(id(name))
+        .with_producer_id(producer.id.into())
+        .with_producer_epoch(producer.epoch)
+        .with_group_id(id(group))
+}
+
+/// It is for the first input, and needs no member.
+pub(super) fn commit_without_transaction(group: Name, offset: i64) -> OffsetCommitRequest {
+    let data = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+    let data =
+        OffsetCommitRequestTopic::default().with_name(topic(INPUT)).with_partitions(vec![data]);
+    OffsetCommitRequest::default().with_group_id(id(group)).with_topics(vec![data])
+}
+
 pub(super) fn commit_offset(
     name: Name,
+    group: Name,
     producer: ProducerKey,
     member: &Member,
     input: i32,
@@ -122,7 +159,7 @@ pub(super) fn commit_offset(
         .with_transactional_id(id(name))
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
-        .with_group_id(id(name))
+        .with_group_id(id(group))
         .with_member_id(member.id.clone())
         .with_generation_id(member.generation)
         .with_topics(vec![data])

@@ -1,17 +1,21 @@
 //! One broker's process: a task for each request that it serves, and for each marker that it sends.
 
 use super::Mistake;
+use super::assignment::Assignment;
 use super::host::{Broker, Marker};
 use super::logs::Log;
-use super::world::{Request, SHARDS, Task, World, poll_tasks, receive};
+use super::network::{Request, Socket, receive};
+use super::world::{SHARDS, Task, World, poll_tasks};
+use crate::late_requests::is_dropped_after_close;
 use kafka_coordination::broker::{Shard, TransactionShard};
 use kafka_coordination::fetch::{CacheConfig, FetchCache};
+use kafka_coordination::transaction::{MarkId, MarkOutcome};
 use kafka_coordination::wire::dispatch::{
     AdmissionCall, Call, Context, Exchange, FetchExchange, FetchSessions, ProduceOrder,
     ProduceOutcome, Reply,
 };
 use kafka_coordination::wire::kafka_protocol::messages::{
-    ApiKey, FetchRequest, FetchResponse, ProduceRequest, RequestKind, ResponseKind,
+    ApiKey, FetchRequest, FetchResponse, ProduceRequest, RequestHeader, RequestKind, ResponseKind,
 };
 use kafka_coordination::wire::transaction::{AdmissionBatch, MarkerBatch};
 use kafka_coordination::{ErrorCode, SeededRandom, TopicPartition};
@@ -26,18 +30,18 @@ pub(super) struct Process {
 }
 
 impl Process {
-    pub(super) fn new(world: Rc<World>, id: i32) -> Self {
-        let broker = RefCell::new(Broker::new(Rc::clone(&world), id));
-        Self { server: Rc::new(Server { id, world, broker }), tasks: Vec::new() }
+    pub(super) fn new(world: Rc<World>, node: usize) -> Self {
+        let broker = RefCell::new(Broker::new(Rc::clone(&world), node));
+        Self { server: Rc::new(Server { node, world, broker }), tasks: Vec::new() }
     }
 
     pub(super) fn is_idle(&self) -> bool {
         self.tasks.is_empty()
     }
 
-    pub(super) fn step(&mut self, request: Option<Request>) {
-        let Server { id, world, broker } = &*self.server;
-        broker.borrow_mut().apply(&world.assignment_at(*id));
+    pub(super) fn step(&mut self, assignment: &Rc<Assignment>, request: Option<Request>) {
+        let broker = &self.server.broker;
+        broker.borrow_mut().apply(assignment);
         broker.borrow_mut().poll_all();
         if let Some(request) = request {
             self.tasks.push(Box::pin(Rc::clone(&self.server).serve(request)));
@@ -50,42 +54,59 @@ impl Process {
 }
 
 struct Server {
-    id: i32,
+    node: usize,
     world: Rc<World>,
+    /// A borrow stands for the broker's lock.
     broker: RefCell<Broker>,
 }
 
+/// What each call of a request has to check.
+struct Origin<'a> {
+    header: &'a RequestHeader,
+    socket: &'a Socket,
+    /// The value of `OwnedLogs::loads` when the request began.
+    loads: u64,
+}
+
 impl Server {
-    async fn serve(self: Rc<Self>, Request { header, body, connection }: Request) {
-        let client = [127, 0, 0, 1].into();
-        let context = &Context::new(&header, client, &self.world.image, SHARDS, SHARDS);
+    async fn serve(self: Rc<Self>, Request { header, body, socket }: Request) {
+        let origin = &Origin { header: &header, socket: &socket, loads: self.loads() };
+        let (client, image) = ([127, 0, 0, 1].into(), self.broker.borrow().logs.image.clone());
+        let context = &Context::new(&header, client, &image, SHARDS, SHARDS);
         let response = match body {
-            RequestKind::Produce(it) => self.produce(it, context).await,
+            RequestKind::Produce(it) => self.produce(it, context, origin).await,
             RequestKind::Fetch(it) => self.fetch(&it, context).into(),
             RequestKind::ListOffsets(it) => {
-                self.exchange(Exchange::list_offsets(it, context), context).await.into()
+                self.exchange(Exchange::list_offsets(it, context), context, origin).await.into()
             }
-            it => self.exchange(Exchange::new(it, context).unwrap(), context).await,
+            it => self.exchange(Exchange::new(it, context).unwrap(), context, origin).await,
         };
-        // This fails if the sender has given the request up.
-        _ = connection.send(response);
+        socket.respond(response);
     }
 
-    async fn exchange<R>(&self, mut exchange: Exchange<R>, context: &Context<'_>) -> R {
-        let loads = self.loads();
+    async fn exchange<R>(
+        &self,
+        mut exchange: Exchange<R>,
+        context: &Context<'_>,
+        origin: &Origin<'_>,
+    ) -> R {
         while let Some((id, call)) = exchange.next_call() {
-            exchange.complete(id, self.run(call, loads).await);
+            exchange.complete(id, self.run(call, origin).await);
         }
         exchange.into_response(context)
     }
 
-    async fn produce(&self, request: ProduceRequest, context: &Context<'_>) -> ResponseKind {
+    async fn produce(
+        &self,
+        request: ProduceRequest,
+        context: &Context<'_>,
+        origin: &Origin<'_>,
+    ) -> ResponseKind {
         // Each request has a connection of its own.
         let mut order = ProduceOrder::default();
         let mut exchange = order.begin(request, context, self.world.time());
-        let loads = self.loads();
         while let Some((id, call)) = exchange.next_call() {
-            exchange.complete(id, self.run(call, loads).await);
+            exchange.complete(id, self.run(call, origin).await);
         }
         order.end(&mut exchange, self.world.time());
         match exchange.into_response(context, 0) {
@@ -118,18 +139,25 @@ impl Server {
         if self.world.has(Mistake::UsesLaterLog) { u64::MAX } else { loads }
     }
 
-    async fn run(&self, call: Call, loads: u64) -> Reply {
+    async fn run(&self, call: Call, origin: &Origin<'_>) -> Reply {
         if let Call::Admission(call) = call {
             let partition = call.admissions().next().unwrap().partition().clone();
             let reply = self.verify(call).await;
-            self.world.wait_for_lock(&partition).await;
+            self.world.move_away_and_back(&partition).await;
             return reply;
         }
+        self.world.wait_for_lock(self.node).await;
         let (caller, reply) = mpsc::channel();
-        self.broker.borrow_mut().start(call, caller, loads);
-        self.broker.borrow_mut().poll_all();
-        let reply = receive(reply, || false).await;
-        reply.unwrap_or_else(|| panic!("broker {} has dropped a call without a reply", self.id))
+        {
+            let mut broker = self.broker.borrow_mut();
+            if is_dropped_after_close(origin.header) && origin.socket.is_closed() {
+                return ErrorCode::RequestTimedOut.into();
+            }
+            broker.start(call, caller, origin.loads);
+            broker.poll_all();
+        }
+        let reply = receive(&reply, || false).await;
+        reply.unwrap_or_else(|| panic!("node {} has dropped a call without a reply", self.node))
     }
 
     async fn verify(&self, call: AdmissionCall) -> Reply {
@@ -147,19 +175,42 @@ impl Server {
     }
 
     async fn send_marker(self: Rc<Self>, (index, mark, marker, partition): Marker) {
+        if self.is_deleted(&partition) {
+            let outcome = (partition.topic.as_str(), partition.partition, MarkOutcome::Deleted);
+            return self.report(index, mark, [outcome]);
+        }
         let mut batch = MarkerBatch::new();
-        batch.push((), mark, marker, partition.clone());
+        batch.push(index, mark, marker, partition.clone());
         let request = batch.request().into();
         let response = match self.ask(&partition, ApiKey::WriteTxnMarkers, 2, request).await {
             Some(ResponseKind::WriteTxnMarkers(response)) => Some(response),
             _ => None,
         };
-        let mut broker = self.broker.borrow_mut();
-        for ((), mark, outcomes) in batch.outcomes(response.as_ref()) {
-            // The shards of a later load ignore this `mark`.
-            broker.with_shards(index, |shards, _, env| shards.marked(mark, outcomes, env));
+        for (&index, mark, outcomes) in batch.outcomes(response.as_ref()) {
+            self.report(index, mark, outcomes);
         }
+    }
+
+    /// The transaction may have a topic that is newer than this process's assignment.
+    fn is_deleted(&self, partition: &TopicPartition) -> bool {
+        self.leader(partition).is_none()
+            && self.world.read_assignment(self.node).leader(partition).is_none()
+    }
+
+    fn report<'a>(
+        &self,
+        index: i32,
+        mark: MarkId,
+        outcomes: impl IntoIterator<Item = (&'a str, i32, MarkOutcome)>,
+    ) {
+        let mut broker = self.broker.borrow_mut();
+        // The shards of a later load ignore this `mark`.
+        broker.with_shards(index, |shards, _, env| shards.marked(mark, outcomes, env));
         broker.poll_all();
+    }
+
+    fn leader(&self, partition: &TopicPartition) -> Option<i32> {
+        self.broker.borrow().assignment.leader(partition)
     }
 
     /// Sends a request to a partition's leader, even if that is this broker. Gives it up at a move.
@@ -170,8 +221,12 @@ impl Server {
         version: i16,
         request: RequestKind,
     ) -> Option<ResponseKind> {
-        let leader = self.world.leader_at(self.id, partition);
-        let response = self.world.send(leader, api, version, request);
-        receive(response, || self.world.leader_at(self.id, partition) != leader).await
+        let leader = self.leader(partition)?;
+        let connection = self.world.send(leader, api, version, request);
+        let has_moved = || self.leader(partition) != Some(leader);
+        let response = connection.receive(has_moved).await;
+        // This closes it, so that the former leader drops the request.
+        drop(connection);
+        response
     }
 }

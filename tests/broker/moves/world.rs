@@ -1,18 +1,19 @@
-//! The clock, the network, the assignment and the faults of a run. A run fails by panicking.
+//! The clock, the processes and the faults of a run. A run fails by panicking.
 //!
 //! Everything runs on one thread. To suspend a broker inside an operation of the storage, that
 //! operation runs further steps of the world, which skip the broker.
 
+use super::assignment::Assignment;
+use super::network::{Connection, Request};
 use super::server::Process;
 use super::storage::Contents;
 use super::{Mistake, clients};
 use crate::replica::NOW;
 use kafka_coordination::broker::{GroupShard, Shard, TransactionShard};
-use kafka_coordination::metadata::{ClusterImage, ImageDelta};
-use kafka_coordination::wire::kafka_protocol::messages::{
-    ApiKey, RequestHeader, RequestKind, ResponseKind,
+use kafka_coordination::wire::kafka_protocol::messages::{ApiKey, RequestKind};
+use kafka_coordination::{
+    Monotonic, SeededRandom, Timestamp, TopicId, TopicIdPartition, TopicPartition,
 };
-use kafka_coordination::{Monotonic, SeededRandom, Timestamp, TopicId, TopicPartition};
 use rand::RngExt;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -21,10 +22,11 @@ use std::ops::Range;
 use std::panic::{self, AssertUnwindSafe};
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
-use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
 use std::task::{Context, Poll, Waker};
 
 pub(super) const BROKERS: i32 = 3;
+/// Node `n` runs broker `n`, and the last one can run a second process of broker 0.
+const NODES: usize = BROKERS as usize + 1;
 /// The partition count of both internal topics, and of the two others.
 pub(super) const SHARDS: u32 = 2;
 pub(super) const INPUT: &str = "input";
@@ -33,29 +35,6 @@ const STEP_MS: i64 = 5;
 const FAULTS_MS: i64 = 15_000;
 /// Far less than the timeout of a transaction, so that no timeout ends one that hangs.
 const LIMIT_MS: i64 = 120_000;
-
-#[derive(Clone, Copy, PartialEq)]
-pub(super) struct Owner {
-    pub(super) broker: i32,
-    /// It rises with each move of the partition.
-    pub(super) version: u32,
-}
-
-/// A partition of `__consumer_offsets` also stands for that of `__transaction_state`.
-pub(super) type Assignment = BTreeMap<TopicPartition, Owner>;
-
-fn assignment_key(partition: &TopicPartition) -> TopicPartition {
-    match partition.topic.as_str() {
-        TransactionShard::TOPIC => TopicPartition::new(GroupShard::TOPIC, partition.partition),
-        _ => partition.clone(),
-    }
-}
-
-pub(super) struct Request {
-    pub(super) header: RequestHeader,
-    pub(super) body: RequestKind,
-    pub(super) connection: Sender<ResponseKind>,
-}
 
 pub(super) type Task = Pin<Box<dyn Future<Output = ()>>>;
 
@@ -66,70 +45,76 @@ pub(super) fn poll_tasks(tasks: &mut Vec<Task>) {
     });
 }
 
-/// Returns `None` if the sender is dropped, or once the receiver `gives_up`.
-pub(super) async fn receive<T>(receiver: Receiver<T>, gives_up: impl Fn() -> bool) -> Option<T> {
-    poll_fn(|_| match receiver.try_recv() {
-        Err(TryRecvError::Empty) if !gives_up() => Poll::Pending,
-        result => Poll::Ready(result.ok()),
-    })
-    .await
-}
-
-/// What a broker unwinds with if it is killed inside an operation of the storage.
+/// What a broker unwinds with if it ends inside an operation of the storage.
 struct Killed;
 
-struct Node {
-    /// It is borrowed while the broker runs or is suspended.
+#[derive(Default)]
+pub(super) struct Node {
+    /// It is borrowed while the broker runs, or is suspended in an operation of the storage.
     process: RefCell<Option<Process>>,
     is_killed: Cell<bool>,
+    /// Whether it is suspended between two requests.
+    pub(super) is_suspended: Cell<bool>,
+    /// Whether its requests wait for the lock.
+    pub(super) is_lock_held: Cell<bool>,
     /// The assignment as the broker has last read it, also before a restart.
-    assignment: RefCell<Rc<Assignment>>,
+    pub(super) assignment: RefCell<Rc<Assignment>>,
+    /// Whether it reads no later one by itself.
+    pub(super) lags: Cell<bool>,
     /// The requests that are on their way. They arrive in any order.
-    inbox: RefCell<Vec<Request>>,
+    pub(super) inbox: RefCell<Vec<Request>>,
+}
+
+/// A node that is suspended, and whose partitions are on other brokers meanwhile.
+struct Absence {
+    node: usize,
+    end_ms: i64,
+    partitions: Vec<TopicPartition>,
 }
 
 pub(super) struct World {
-    pub(super) image: ClusterImage,
     pub(super) storage: RefCell<Contents>,
+    /// Whether a script causes the faults. There are no random ones then.
+    pub(super) is_scripted: bool,
+    /// Whether a copier's group is in another shard than its transactional id.
+    pub(super) splits_shards: bool,
+    pub(super) nodes: [Node; NODES],
     this: Weak<Self>,
     mistake: Option<Mistake>,
     random: RefCell<SeededRandom>,
     ms: Cell<i64>,
     assignment: RefCell<Rc<Assignment>>,
-    nodes: [Node; BROKERS as usize],
+    /// Also those of deleted topics.
+    topic_names: RefCell<BTreeMap<TopicId, &'static str>>,
+    /// The node that has the address of broker 0. The other one is not started again.
+    node_of_broker_0: Cell<usize>,
+    absence: RefCell<Option<Absence>>,
     clients: RefCell<Vec<Task>>,
 }
 
 impl World {
-    fn new(seed: u64, mistake: Option<Mistake>) -> Rc<Self> {
-        let (mut image, mut delta) = (ClusterImage::new(), ImageDelta::new(1));
-        let mut assignment = Assignment::new();
-        for (id, topic) in (2..).zip([INPUT, OUTPUT, GroupShard::TOPIC, TransactionShard::TOPIC]) {
-            delta.create_topic(TopicId::from_u128(id), topic);
-            for index in 0..SHARDS.cast_signed() {
-                delta.add_partition(TopicId::from_u128(id), index, &[index]);
-                let key = assignment_key(&TopicPartition::new(topic, index));
-                assignment.insert(key, Owner { broker: index, version: 0 });
-            }
-        }
-        image.apply(&delta).unwrap();
-        let assignment = RefCell::new(Rc::new(assignment));
-        Rc::new_cyclic(|this| Self {
-            image,
+    pub(super) fn new(seed: u64, mistake: Option<Mistake>, is_scripted: bool) -> Rc<Self> {
+        let mut random = SeededRandom::new(seed);
+        let world = Rc::new_cyclic(|this| Self {
             storage: RefCell::default(),
+            is_scripted,
+            splits_shards: is_scripted || random.random(),
+            nodes: Default::default(),
             this: this.clone(),
             mistake,
-            random: RefCell::new(SeededRandom::new(seed)),
+            random: RefCell::new(random),
             ms: Cell::new(0),
-            nodes: std::array::from_fn(|_| Node {
-                process: RefCell::new(None),
-                is_killed: Cell::new(false),
-                assignment: assignment.clone(),
-                inbox: RefCell::default(),
-            }),
-            assignment,
+            assignment: RefCell::default(),
+            topic_names: RefCell::default(),
+            node_of_broker_0: Cell::new(0),
+            absence: RefCell::default(),
             clients: RefCell::default(),
-        })
+        });
+        for name in [INPUT, OUTPUT, GroupShard::TOPIC, TransactionShard::TOPIC] {
+            world.create_topic(name);
+        }
+        world.nodes.iter().for_each(|node| drop(node.assignment.replace(world.assignment())));
+        world
     }
 
     pub(super) fn has(&self, mistake: Mistake) -> bool {
@@ -137,7 +122,7 @@ impl World {
     }
 
     pub(super) fn has_faults(&self) -> bool {
-        self.ms.get() < FAULTS_MS
+        !self.is_scripted && self.ms.get() < FAULTS_MS
     }
 
     pub(super) fn pick(&self, range: Range<usize>) -> usize {
@@ -146,10 +131,6 @@ impl World {
 
     pub(super) fn one_in(&self, count: usize) -> bool {
         self.pick(0..count) == 0
-    }
-
-    pub(super) fn any_broker(&self) -> i32 {
-        self.pick(0..self.nodes.len()) as i32
     }
 
     pub(super) fn now(&self) -> Monotonic {
@@ -165,13 +146,40 @@ impl World {
         poll_fn(|_| if self.ms.get() < end { Poll::Pending } else { Poll::Ready(()) }).await;
     }
 
-    pub(super) fn assignment_at(&self, broker: i32) -> Rc<Assignment> {
-        Rc::clone(&self.node(broker).assignment.borrow())
+    /// The latest assignment.
+    pub(super) fn assignment(&self) -> Rc<Assignment> {
+        Rc::clone(&self.assignment.borrow())
     }
 
-    /// The leader of a partition, as far as `broker` knows.
-    pub(super) fn leader_at(&self, broker: i32, partition: &TopicPartition) -> i32 {
-        self.assignment_at(broker)[&assignment_key(partition)].broker
+    /// What a node gets if it asks for the latest assignment.
+    pub(super) fn read_assignment(&self, node: usize) -> Rc<Assignment> {
+        if self.has(Mistake::DeletedByOldAssignment) {
+            return Rc::clone(&self.nodes[node].assignment.borrow());
+        }
+        self.assignment()
+    }
+
+    pub(super) fn publish(&self, change: impl FnOnce(&mut Assignment)) {
+        change(Rc::make_mut(&mut self.assignment.borrow_mut()));
+    }
+
+    pub(super) fn create_topic(&self, name: &'static str) {
+        let mut names = self.topic_names.borrow_mut();
+        let id = TopicId::from_u128(names.len() as u128 + 2);
+        names.insert(id, name);
+        self.publish(|it| it.create_topic(id, name));
+    }
+
+    pub(super) fn name_of(&self, partition: TopicIdPartition) -> TopicPartition {
+        TopicPartition::new(self.topic_names.borrow()[&partition.topic_id], partition.partition)
+    }
+
+    /// The leader that a client finds. In a random run it asks any broker, which may lag.
+    pub(super) fn find_leader(&self, partition: &TopicPartition) -> Option<i32> {
+        if self.is_scripted {
+            return self.assignment().leader(partition);
+        }
+        self.nodes[self.any_node()].assignment.borrow().leader(partition)
     }
 
     /// A request can still arrive after its sender has given it up, or was killed.
@@ -181,18 +189,19 @@ impl World {
         api: ApiKey,
         version: i16,
         body: RequestKind,
-    ) -> Receiver<ResponseKind> {
-        let header = RequestHeader::default().with_request_api_key(api as i16);
-        let (header, (connection, response)) =
-            (header.with_request_api_version(version), mpsc::channel());
-        self.node(broker).inbox.borrow_mut().push(Request { header, body, connection });
-        response
+    ) -> Connection {
+        let (connection, mut request) = Connection::open(api, version, body);
+        if self.has(Mistake::ServesClosedConnections) {
+            request.socket.lose_close();
+        }
+        self.nodes[self.node_of(broker)].inbox.borrow_mut().push(request);
+        connection
     }
 
     /// May suspend or kill a broker that uses a partition's storage, and move that partition.
     pub(super) fn interrupt(
         &self,
-        broker: i32,
+        node: usize,
         partition: &TopicPartition,
         on_kill: impl FnOnce(),
     ) {
@@ -200,54 +209,109 @@ impl World {
             return;
         }
         if self.one_in(2) {
-            self.move_partition(&assignment_key(partition));
+            self.move_partition(partition);
         }
         if self.one_in(3) {
-            self.node(broker).is_killed.set(true);
+            self.nodes[node].is_killed.set(true);
         } else {
             (0..self.pick(1..150)).for_each(|_| self.step());
         }
-        if self.node(broker).is_killed.get() {
+        if self.nodes[node].is_killed.get() {
             on_kill();
-            panic::resume_unwind(Box::new(Killed));
+            self.stop(node);
         }
     }
 
-    /// With threads, a request waits for the lock between two of its calls. Its partition may move away
-    /// and back meanwhile, which leaves only a higher version.
-    pub(super) async fn wait_for_lock(&self, partition: &TopicPartition) {
+    /// Ends the process that is running on this node.
+    pub(super) fn stop(&self, node: usize) -> ! {
+        self.nodes[node].is_killed.set(true);
+        panic::resume_unwind(Box::new(Killed));
+    }
+
+    /// With threads, a request waits for the lock before each call. Its sender may give it up meanwhile.
+    pub(super) async fn wait_for_lock(&self, node: usize) {
+        if self.has_faults() && self.one_in(100) {
+            self.sleep(self.pick(0..500) as i64).await;
+        }
+        while self.nodes[node].is_lock_held.get() {
+            self.sleep(1).await;
+        }
+    }
+
+    /// May move a partition away and back while a request waits, which leaves only a higher version.
+    pub(super) async fn move_away_and_back(&self, partition: &TopicPartition) {
         if self.has_faults() && self.one_in(20) {
-            let key = assignment_key(partition);
-            Rc::make_mut(&mut self.assignment.borrow_mut()).get_mut(&key).unwrap().version += 2;
+            self.publish(|it| it.assign(partition, it.leader(partition).unwrap()));
             self.sleep(self.pick(0..200) as i64).await;
         }
     }
 
-    fn node(&self, broker: i32) -> &Node {
-        &self.nodes[broker as usize]
+    /// Starts broker 0 on its other node, which gets its address. The earlier process goes on.
+    /// Returns that node.
+    pub(super) fn start_second_process(&self) -> &Node {
+        self.node_of_broker_0.set(NODES - 1 - self.node_of_broker_0.get());
+        let node = &self.nodes[self.node_of(0)];
+        node.is_killed.set(true);
+        node.assignment.replace(self.assignment());
+        node
     }
 
-    fn move_partition(&self, key: &TopicPartition) {
-        let mut assignment = self.assignment.borrow_mut();
-        let owner = Rc::make_mut(&mut assignment).get_mut(key).unwrap();
-        owner.broker = (owner.broker + self.pick(1..self.nodes.len()) as i32) % BROKERS;
-        owner.version += 1;
-    }
-
-    fn lose_power(&self) {
+    pub(super) fn lose_power(&self) {
         self.nodes.iter().for_each(|node| node.is_killed.set(true));
-        self.storage.borrow_mut().lose_power(self);
+        self.storage.borrow_mut().lose_power();
+    }
+
+    fn node_of(&self, broker: i32) -> usize {
+        if broker == 0 { self.node_of_broker_0.get() } else { broker as usize }
+    }
+
+    fn any_node(&self) -> usize {
+        self.node_of(self.pick(0..BROKERS as usize) as i32)
+    }
+
+    fn move_partition(&self, partition: &TopicPartition) {
+        let distance = self.pick(1..BROKERS as usize) as i32;
+        self.publish(|it| {
+            it.assign(partition, (it.leader(partition).unwrap() + distance) % BROKERS);
+        });
+    }
+
+    /// The requests that wait for this node meet their partitions again when it resumes.
+    fn begin_absence(&self) {
+        let (node, assignment) = (self.any_node(), self.assignment());
+        let owned = assignment.owners.iter().filter(|(_, it)| it.broker == broker_of(node));
+        let partitions: Vec<_> = owned.map(|(partition, _)| partition.clone()).collect();
+        for partition in &partitions {
+            self.move_partition(partition);
+        }
+        self.nodes[node].is_suspended.set(true);
+        let end_ms = self.ms.get() + self.pick(300..2000) as i64;
+        self.absence.replace(Some(Absence { node, end_ms, partitions }));
+    }
+
+    fn end_absence_if_due(&self) {
+        let ended = self.absence.borrow_mut().take_if(|it| it.end_ms <= self.ms.get());
+        let Some(Absence { node, partitions, .. }) = ended else { return };
+        for partition in &partitions {
+            self.publish(|it| it.assign(partition, broker_of(node)));
+        }
+        self.nodes[node].is_suspended.set(false);
+        if self.one_in(2) {
+            self.nodes[node].assignment.replace(self.assignment());
+        }
     }
 
     fn inject_fault(&self) {
-        match self.pick(0..1000) {
-            0..15 => {
-                let keys: Vec<_> = self.assignment.borrow().keys().cloned().collect();
-                self.move_partition(&keys[self.pick(0..keys.len())]);
+        match self.pick(0..2000) {
+            0..24 => {
+                let partitions: Vec<_> = self.assignment().owners.keys().cloned().collect();
+                self.move_partition(&partitions[self.pick(0..partitions.len())]);
             }
-            15 => self.node(self.any_broker()).is_killed.set(true),
-            16 => self.lose_power(),
-            17..40 => self.storage.borrow_mut().land_late_write(self),
+            24..26 => self.nodes[self.pick(0..NODES)].is_killed.set(true),
+            26..28 => self.lose_power(),
+            28 => _ = self.start_second_process(),
+            29..32 if self.absence.borrow().is_none() => self.begin_absence(),
+            32..78 => self.storage.borrow_mut().land_late_write(self),
             _ => {}
         }
     }
@@ -257,30 +321,37 @@ impl World {
         if self.has_faults() {
             self.inject_fault();
         }
+        self.end_absence_if_due();
         poll_tasks(&mut self.clients.borrow_mut());
-        for broker in (0..BROKERS).filter(|_| !self.one_in(4)) {
-            self.step_broker(broker);
+        for node in (0..NODES).filter(|_| !self.one_in(4)) {
+            self.step_node(node);
         }
     }
 
-    fn step_broker(&self, broker: i32) {
-        let node = self.node(broker);
+    fn step_node(&self, index: usize) {
+        let (node, broker) = (&self.nodes[index], broker_of(index));
         let Ok(mut process) = node.process.try_borrow_mut() else { return };
-        if node.is_killed.get() {
+        if node.is_killed.get() || (process.is_none() && index != self.node_of(broker)) {
             *process = None;
             node.inbox.borrow_mut().clear();
             node.is_killed.set(!self.one_in(15));
             return;
         }
-        // The brokers read the assignment at different rates, so that one often lags far behind.
-        if self.one_in(5 + 20 * broker as usize) {
-            node.assignment.replace(Rc::clone(&self.assignment.borrow()));
+        if node.is_suspended.get() {
+            return;
         }
+        // The brokers read the assignment at different rates, so that one often lags far behind.
+        let is_due = self.is_scripted || self.one_in(5 + 20 * broker as usize);
+        if is_due && !node.lags.get() {
+            node.assignment.replace(self.assignment());
+        }
+        let assignment = Rc::clone(&node.assignment.borrow());
         let waiting = node.inbox.borrow().len();
         let request = (waiting > 0).then(|| node.inbox.borrow_mut().remove(self.pick(0..waiting)));
         let process =
-            process.get_or_insert_with(|| Process::new(self.this.upgrade().unwrap(), broker));
-        if let Err(payload) = panic::catch_unwind(AssertUnwindSafe(|| process.step(request)))
+            process.get_or_insert_with(|| Process::new(self.this.upgrade().unwrap(), index));
+        let step = AssertUnwindSafe(|| process.step(&assignment, request));
+        if let Err(payload) = panic::catch_unwind(step)
             && !payload.is::<Killed>()
         {
             panic::resume_unwind(payload);
@@ -288,7 +359,7 @@ impl World {
     }
 
     /// Runs until the clients have ended, and each request has its response.
-    fn run_clients(&self, clients: Vec<Task>) {
+    pub(super) fn run_clients(&self, clients: Vec<Task>) {
         self.clients.replace(clients);
         let is_idle = |node: &Node| {
             node.inbox.borrow().is_empty() && node.process.borrow().iter().all(Process::is_idle)
@@ -298,17 +369,25 @@ impl World {
             self.step();
         }
     }
+
+    /// Frees the processes, which refer to the world.
+    pub(super) fn end(&self) {
+        self.nodes.iter().for_each(|node| drop(node.process.take()));
+    }
+}
+
+pub(super) const fn broker_of(node: usize) -> i32 {
+    node as i32 % BROKERS
 }
 
 /// Returns how many records were copied.
 pub(super) fn run(seed: u64, mistake: Option<Mistake>) -> usize {
-    let world = World::new(seed, mistake);
+    let world = World::new(seed, mistake, false);
     let inputs = Rc::default();
     world.run_clients(clients::produce_and_copy(&world, &inputs));
     // The check must read what the storage has, and not what a broker remembers.
     world.lose_power();
     world.run_clients(vec![Box::pin(clients::check(Rc::clone(&world), Rc::clone(&inputs)))]);
-    // The processes refer to the world.
-    world.nodes.iter().for_each(|node| drop(node.process.take()));
+    world.end();
     inputs.iter().map(clients::Input::len).sum()
 }
