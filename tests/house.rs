@@ -394,8 +394,9 @@ fn the_guides_show_the_code_that_the_tests_run() {
     let folder = |path: &str| -> Vec<String> {
         rust_files(&root.join(path)).into_iter().map(|it| it.1).collect()
     };
+    let layer = ["examples/broker_layer", "tests/broker/moves", "tests/broker/topology/guide"];
     for (guide, files) in [
-        ("broker-layer", [folder("examples/broker_layer"), folder("tests/broker/moves")].concat()),
+        ("broker-layer", layer.map(folder).concat()),
         ("modules/group", folder("examples/stored_groups")),
         ("modules/kraft", ["crates/quorum/examples", "crates/quorum/tests"].map(folder).concat()),
         ("modules/kraft-operations", folder("crates/quorum/tests")),

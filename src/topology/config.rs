@@ -82,7 +82,8 @@ impl TopologyConfig {
     }
 
     /// The interval between cleanups of empty groups, in milliseconds. Kafka:
-    /// `offsets.retention.check.interval.ms`. By default 600000.
+    /// `offsets.retention.check.interval.ms`. By default 600000. Give
+    /// `GroupConfig::with_retention_check_interval_ms` the same value: that check then removes the group.
     #[must_use]
     pub const fn with_cleanup_interval_ms(mut self, interval_ms: NonZeroU32) -> Self {
         self.cleanup_interval_ms = interval_ms.get();

@@ -189,6 +189,9 @@ impl GroupConfig {
     ///
     /// A load starts this interval and each member's session again. An abandoned group expires only
     /// if its coordinator stays loaded for that long.
+    ///
+    /// With a plugin for topology descriptions, give `TopologyConfig::with_cleanup_interval_ms` the same
+    /// value. A streams group expires only after that cleanup has deleted its description.
     #[must_use]
     pub const fn with_retention_check_interval_ms(mut self, interval_ms: i64) -> Self {
         self.retention_check_interval_ms = if interval_ms < 1 { 1 } else { interval_ms };

@@ -117,6 +117,8 @@
 //!
 //! - A group's topology cannot change, and has no source topics by regular expression. No target
 //!   assignment has warm-up tasks, and the sticky assignor ignores racks.
+//! - After a change of the application that keeps its topics, such as a new filter, the group keeps
+//!   its old topology description. Delete the group to get a new one. That also deletes its offsets.
 //! - Adding partitions to a source topic stops a stateful application, until its internal topics
 //!   have the same partition count.
 //! - Task offsets, a shutdown request and the endpoint epoch are not persisted. A coordinator

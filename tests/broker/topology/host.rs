@@ -58,12 +58,38 @@ pub(super) struct Host {
     random: SeededRandom,
 }
 
-fn shard(leader_epoch: i32) -> GroupShard {
+pub(super) fn shard(leader_epoch: i32) -> GroupShard {
     let streams = StreamsConfig::default().with_initial_rebalance_delay_ms(0);
     let config = GroupConfig::default().with_initial_rebalance_delay_ms(0);
     let config = config.with_streams_groups(streams).with_offsets_retention_ms(600_000);
     let topology = TopologyConfig::default().with_plugin(Plugin::Present(Fencing::Tokens));
     GroupShard::with_topology(config, topology, leader_epoch)
+}
+
+/// Member epoch 0 joins the group, and -1 leaves it.
+pub(super) fn send_heartbeat(
+    shard: &mut GroupShard,
+    id: RequestId,
+    member_epoch: i32,
+    version: i16,
+    env: &mut GroupEnv<'_>,
+) {
+    let source_topics = vec!["lines".into()];
+    let subtopology = Subtopology { id: "0".into(), source_topics, ..Subtopology::default() };
+    let topology = StreamsTopology { epoch: TOPOLOGY_EPOCH, subtopologies: vec![subtopology] };
+    let heartbeat = StreamsHeartbeat {
+        group_id: GROUP,
+        member_id: MEMBER,
+        member_epoch,
+        rebalance_timeout_ms: 60_000,
+        topology: (member_epoch == 0).then_some(&topology),
+        active_tasks: Some(&[]),
+        standby_tasks: Some(&[]),
+        warmup_tasks: Some(&[]),
+        version,
+        ..StreamsHeartbeat::default()
+    };
+    shard.streams_heartbeat(id, &heartbeat, env);
 }
 
 const fn marker(producer_id: i64, commit: bool) -> TransactionMarker {
@@ -329,24 +355,8 @@ impl Host {
         self.responses.remove(&request).unwrap()
     }
 
-    /// Sends a heartbeat. Member epoch 0 joins the group, and -1 leaves it.
     pub(super) fn heartbeat(&mut self, member_epoch: i32, version: i16) -> RequestId {
-        let source_topics = vec!["lines".into()];
-        let subtopology = Subtopology { id: "0".into(), source_topics, ..Subtopology::default() };
-        let topology = StreamsTopology { epoch: TOPOLOGY_EPOCH, subtopologies: vec![subtopology] };
-        let heartbeat = StreamsHeartbeat {
-            group_id: GROUP,
-            member_id: MEMBER,
-            member_epoch,
-            rebalance_timeout_ms: 60_000,
-            topology: (member_epoch == 0).then_some(&topology),
-            active_tasks: Some(&[]),
-            standby_tasks: Some(&[]),
-            warmup_tasks: Some(&[]),
-            version,
-            ..StreamsHeartbeat::default()
-        };
-        self.request(|shard, id, env| shard.streams_heartbeat(id, &heartbeat, env))
+        self.request(|shard, id, env| send_heartbeat(shard, id, member_epoch, version, env))
     }
 
     pub(super) fn heartbeat_response(

@@ -5,6 +5,7 @@
 //! After every step the [`Host`] checks that no description is lost or leaked, in the committed log
 //! and in each longer prefix, and that the plugin is called only after the barrier is committed.
 
+mod guide;
 mod host;
 mod reconciliation;
 
