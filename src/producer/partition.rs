@@ -1,6 +1,7 @@
 //! The idempotent producers of a partition: a batch's bytes go in, and a decision comes out.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::mem;
 use core::ops::Range;
 use core::time::Duration;
@@ -13,7 +14,7 @@ use super::config::{ProducerConfig, ProducerConfigError};
 use super::connection::{BatchRejection, ClientBatch, Turn, error_or_unknown};
 use super::entry::ProducerEntry;
 use super::load::{PartitionProducersError, ProducerReplay};
-use super::refusals::BatchSequence;
+use super::refusals::{BatchSequence, Refusal};
 use super::refused_turns::RefusedTurns;
 use super::states::ProducerStates;
 use super::stats::ProducerStats;
@@ -70,6 +71,9 @@ pub struct PartitionProducers {
     /// The current write or load has the only other reference, so its drop shows in the count.
     permit: Arc<()>,
     refused_turns: RefusedTurns,
+    /// The refusals of batches that the log had before it was unloaded. One counts again only if the
+    /// load lacks its batch, as after a truncation. Until then it must not displace another refusal.
+    settled_refusals: Vec<Refusal>,
     leader_epoch: i32,
     expired_at: Timestamp,
 }
@@ -146,6 +150,7 @@ impl PartitionProducers {
             write: None,
             permit: Arc::new(()),
             refused_turns: RefusedTurns::default(),
+            settled_refusals: Vec::new(),
             leader_epoch: -1,
             expired_at: Timestamp::from_millis(0),
         }
@@ -204,6 +209,9 @@ impl PartitionProducers {
             return Err(PartitionProducersError::Superseded);
         }
         self.replace_states(replay.finish(end_offset)?);
+        for refusal in mem::take(&mut self.settled_refusals) {
+            self.states.inherit_refusal(refusal);
+        }
         self.phase = Phase::Loaded;
         Ok(())
     }
@@ -602,12 +610,8 @@ impl PartitionProducers {
 
     /// Forgets the producers, which may differ from the log.
     fn unload(&mut self, now: Timestamp) {
-        let settled = self.refused_turns.settled_refusals(&self.states.table, now);
+        self.settled_refusals.extend(self.refused_turns.settled_refusals(&self.states.table, now));
         self.replace_states(ProducerStates::new(self.states.config.clone()));
-        // The next load may not find these batches, as after a truncation.
-        for refusal in settled {
-            self.states.inherit_refusal(refusal);
-        }
         self.phase = Phase::Unloaded;
         if let Some(dropped) = self.write.take() {
             let _nobody_waits = self.refuse_write(dropped.client, UNKNOWN_OUTCOME, now);

@@ -156,6 +156,46 @@ fn a_follower_writes_nothing_of_a_bad_fetch() {
     assert_eq!(producers.begin_replica_write(stored(2, 0), 2, TODAY).unwrap_err(), NotLoaded);
 }
 
+#[test]
+fn the_refusals_of_stored_batches_displace_no_other_in_a_load() {
+    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    let abandoned = [ProducerConnection::new(), ProducerConnection::new()];
+    for (abandoned, sequence) in abandoned.iter().zip([0, 2]) {
+        partition.fail(abandoned, batch(7, sequence), NotStored);
+        partition.send(&connection, batch(7, sequence)).unwrap();
+    }
+    partition.fail(&connection, batch(7, 4), NotStored);
+    partition.load();
+    assert_eq!(partition.send(&ProducerConnection::new(), batch(7, 6)), STORAGE_ERROR);
+}
+
+#[test]
+fn the_refusal_of_a_stored_batch_holds_nothing_back_during_a_load() {
+    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    let abandoned = ProducerConnection::new();
+    _ = partition.refuse(&abandoned, batch(7, 0), ErrorCode::NotLeaderOrFollower);
+    partition.send(&connection, batch(7, 0)).unwrap();
+    partition.now = TODAY.saturating_add(299_999);
+    drop(partition.producers.begin_load(0, partition.now));
+    let during_load = partition.send(&connection, batch(7, 2));
+    // That batch has a refusal of its own, which outlasts the first.
+    partition.now = TODAY.saturating_add(300_000);
+    partition.load();
+    let after_load = partition.send(&connection, batch(7, 4));
+    assert_eq!([during_load, after_load], [STORAGE_ERROR; 2]);
+}
+
+#[test]
+fn the_refusals_of_stored_batches_take_no_room_during_a_load() {
+    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    partition.producers.set_producers_max(1).unwrap();
+    let abandoned = ProducerConnection::new();
+    partition.fail(&abandoned, batch(7, 0), NotStored);
+    partition.send(&connection, batch(7, 0)).unwrap();
+    drop(partition.producers.begin_load(0, TODAY));
+    assert_eq!(partition.send(&connection, batch(8, 0)), STORAGE_ERROR);
+}
+
 /// A transaction of producer 7 with its commit marker, which take three offsets.
 fn transaction(number: i32) -> Vec<u8> {
     let base_offset = 3 * i64::from(number);
