@@ -543,6 +543,7 @@ impl PartitionProducers {
     /// The host may pass the producer's next batch before one that waits, which it must not overtake.
     fn keep_place(&mut self, waiting: &mut ClientBatch, now: Timestamp) {
         let Ok(batch) = waiting.records().producer_batch_at(0) else { return };
+        self.states.forget_ended_refusals(batch.producer_id, now);
         let entry = self.states.table.get(batch.producer_id).unwrap_or(&ProducerEntry::UNKNOWN);
         // An earlier refusal holds back the later batches already, and a new one could displace it.
         if !self.states.overtakes_refusal(&batch, entry) {

@@ -438,6 +438,10 @@ impl ProducerStates {
         self.refusals.retain_of(batch.producer_id, |it| it.batch != batch);
     }
 
+    pub(super) fn forget_ended_refusals(&mut self, producer_id: i64, now: Timestamp) {
+        self.refusals.retain_of(producer_id, |it| !it.has_ended(now));
+    }
+
     pub(super) fn expire_refusals(&mut self, now: Timestamp) {
         self.refusals.retain(|it| it.is_live(&self.table, now));
     }

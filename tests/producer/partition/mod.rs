@@ -263,6 +263,22 @@ fn a_batch_that_waits_displaces_no_earlier_refusal() {
 }
 
 #[test]
+fn a_batch_that_waits_keeps_its_place_behind_a_refusal_that_has_ended() {
+    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    partition.fail(&ProducerConnection::new(), batch(7, 0), NotStored);
+    partition.now = TODAY.saturating_add(300_000);
+    let write = partition.permit(&connection, batch(8, 0));
+    let [first, second] = [2, 4].map(|it| match partition.begin(&connection, batch(7, it)) {
+        Ok(BatchDecision::Busy(batch)) => batch,
+        other => panic!("{other:?}"),
+    });
+    partition.finish(write, Stored).unwrap();
+    assert_eq!(partition.producers.begin_write(second, 2, partition.now).err(), HELD_BACK.err());
+    let first = partition.producers.begin_write(first, 2, partition.now);
+    assert!(matches!(first, Ok(BatchDecision::Write(_))), "{first:?}");
+}
+
+#[test]
 fn a_batch_beyond_the_last_offset_is_rejected() {
     let (mut producers, connection) = (PartitionProducers::new(1), ProducerConnection::new());
     let replay = producers.begin_load(i64::MAX - 1, TODAY).unwrap();
