@@ -206,8 +206,8 @@ impl Plugin {
         if let Some(directory) = &self.directory
             && let Err(error) = block(|| disk::remove(&directory.join(stored.file_id.to_string())))
         {
-            warn!(group = group_id, "topology description not deleted: {error}");
-            return Ending::Failed(None);
+            // The shard logs this message, and sends it to no client.
+            return Ending::Failed(Some(error.to_string().into()));
         }
         state.bytes -= stored.size(group_id);
         state.groups.remove(group_id);
@@ -264,6 +264,19 @@ mod tests {
         assert_eq!(found, [None, Some(description(3)), None, Some(description(5))]);
         assert_eq!(plugin.get("later", epoch(2)), None);
         assert_eq!(disk::names(&directory).unwrap().len(), 3);
+    }
+
+    #[test]
+    fn a_failed_deletion_keeps_the_description_and_reports_its_error() {
+        let directory = Directory::new("plugin-deletion").unwrap();
+        let plugin = Plugin::open(Some(directory.path().to_owned()), None).unwrap();
+        assert_eq!(plugin.set("group", epoch(1), &description(1)), Ending::Done);
+        let path = directory.path().join("0");
+        fs::remove_file(&path).unwrap();
+        fs::create_dir_all(&path).unwrap();
+        let error = disk::remove(&path).unwrap_err();
+        assert_eq!(plugin.delete("group"), Ending::Failed(Some(error.to_string().into())));
+        assert_eq!(plugin.get("group", epoch(1)), Some(description(1)));
     }
 
     #[test]

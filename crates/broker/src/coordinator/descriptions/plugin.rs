@@ -44,7 +44,7 @@ use kafka_coordination::{ErrorCode, Monotonic, Timestamp};
 use std::collections::VecDeque;
 use std::{io, mem};
 use thiserror::Error;
-use tracing::{info, warn};
+use tracing::info;
 
 /// How long a call is retried. It outlasts the session of a leader that was killed, and ends before
 /// a client's `request.timeout.ms`.
@@ -305,11 +305,7 @@ impl TopicPlugin {
         self.complete_reads(|_, deadline| deadline <= now, &Err(message.clone()));
         for write in mem::take(&mut self.writes) {
             match &write.call {
-                Some((call, deadline)) if *deadline <= now => {
-                    if let WriteCall::Delete(call) = call {
-                        let group = &**call.group_id();
-                        warn!(group, "topology description not deleted: {message}");
-                    }
+                Some((_, deadline)) if *deadline <= now => {
                     self.complete(write, Ending::Failed(Some(message.as_str().into())));
                 }
                 _ => self.writes.push_back(write),
