@@ -12,7 +12,7 @@ pub(super) struct Owner {
     /// It rises with each move of this partition.
     pub(super) version: u32,
     /// It tells a topic from an earlier one with the same name.
-    topic_id: TopicId,
+    pub(super) topic_id: TopicId,
 }
 
 #[derive(Clone, Default)]

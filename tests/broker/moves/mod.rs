@@ -37,6 +37,8 @@ enum Mistake {
     ReadsTornWrites,
     /// A topic has the claims and the files of an earlier one with its name.
     StorageByName,
+    /// The owners of a deleted topic keep their claims.
+    DeletesWithoutClaim,
     /// Step 1: any claim replaces one with the same version.
     ClaimWithoutStart,
     /// Step 1: a former owner's write reaches the file of its successor.

@@ -299,7 +299,7 @@ fn compaction_keeps_the_fence_against_a_former_coordinator() {
 #[test]
 fn a_new_coordinator_whose_assignment_lags_takes_no_new_topic_for_deleted() {
     let script = async |client: &Client| {
-        client.world.publish(|it| it.delete_topic(OUTPUT));
+        client.world.delete_topic(OUTPUT);
         // A second process of broker 0 reads the assignment now, and claims the shard only later.
         let without_topic = client.world.assignment();
         client.world.create_topic(OUTPUT);
@@ -325,7 +325,7 @@ fn a_transaction_ends_without_its_deleted_topic_and_a_new_topic_inherits_no_reco
         client.produce_outputs(producer, &[0]).await;
         client.end_transaction(producer, true).await;
         client.produce_outputs(producer, &[2]).await;
-        client.world.publish(|it| it.delete_topic(OUTPUT));
+        client.world.delete_topic(OUTPUT);
         client.end_transaction(producer, true).await;
         // The next transaction begins only after the end of that one.
         client.stage_offset(producer, 1).await;
@@ -336,6 +336,34 @@ fn a_transaction_ends_without_its_deleted_topic_and_a_new_topic_inherits_no_reco
     };
     assert_eq!(with_all_steps(script), [0; 0]);
     assert_eq!(run(Some(Mistake::StorageByName), script), [0]);
+}
+
+#[test]
+fn the_owner_of_a_deleted_topic_takes_no_marker_of_a_new_topic_with_its_name() {
+    let script = async |client: &Client| {
+        let producer = client.begin().await;
+        let set_lag = |lags| {
+            for node in &client.world.nodes[..2] {
+                node.lags.set(lags);
+            }
+        };
+        client.settle().await;
+        // The coordinator sends the marker to the former topic's owner.
+        set_lag(true);
+        client.world.delete_topic(OUTPUT);
+        client.world.create_topic(OUTPUT);
+        client.assign(&output(), 2);
+        client.produce_outputs(producer, &[0]).await;
+        client.end_transaction(producer, true).await;
+        client.settle().await;
+        set_lag(false);
+        client.produce_outputs(producer, &[2]).await;
+        client.end_transaction(producer, false).await;
+        client.read(&output()).await
+    };
+    assert_eq!(with_all_steps(script), [0]);
+    // The next transaction's abort takes the committed record with it.
+    assert_eq!(run(Some(Mistake::DeletesWithoutClaim), script), [0; 0]);
 }
 
 #[test]

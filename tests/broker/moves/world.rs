@@ -6,7 +6,7 @@
 use super::assignment::Assignment;
 use super::network::{Connection, Request};
 use super::server::Process;
-use super::storage::Contents;
+use super::storage::{Contents, Storage};
 use super::{Mistake, clients};
 use crate::replica::NOW;
 use kafka_coordination::broker::{GroupShard, Shard, TransactionShard};
@@ -168,6 +168,22 @@ impl World {
         let id = TopicId::from_u128(names.len() as u128 + 2);
         names.insert(id, name);
         self.publish(|it| it.create_topic(id, name));
+    }
+
+    /// No new owner fences those of a deleted topic, so the operator does.
+    pub(super) fn delete_topic(&self, name: &str) {
+        // By name, these claims would shut the next topic out, and hide what it inherits.
+        if !self.has(Mistake::DeletesWithoutClaim) && !self.has(Mistake::StorageByName) {
+            let (storage, assignment) =
+                (Storage::new(self.this.upgrade().unwrap(), 0), self.assignment());
+            for (partition, owner) in
+                assignment.owners.iter().filter(|it| it.0.topic.as_str() == name)
+            {
+                let id = TopicIdPartition::new(owner.topic_id, partition.partition);
+                storage.claim(id, owner.version + 1).unwrap();
+            }
+        }
+        self.publish(|it| it.delete_topic(name));
     }
 
     pub(super) fn name_of(&self, partition: TopicIdPartition) -> TopicPartition {
