@@ -329,7 +329,8 @@ impl Client {
         true
     }
 
-    /// Aborts the transaction, and gets a new epoch, as the Java client and librdkafka do (KIP-360).
+    /// Aborts the transaction, and gets a new epoch, as the Java client does (KIP-360). For librdkafka
+    /// the error is fatal, and a new producer has the same effect.
     pub(super) async fn abort_and_bump(&self, producer: ProducerKey) -> ProducerKey {
         self.end_transaction(producer, false).await;
         self.sequences.take();
