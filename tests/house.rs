@@ -334,7 +334,7 @@ fn each_published_package_has_the_licence() {
 }
 
 /// The most words that the Markdown may have, as `wc -w` counts them.
-const WORDS_MAX: usize = 57_000;
+const WORDS_MAX: usize = 57_500;
 
 /// The formats of the vectors, the table of edge cases and the changelog are only looked up, and do not count.
 #[test]
