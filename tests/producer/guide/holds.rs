@@ -384,6 +384,20 @@ fn no_held_batch_load_or_new_connection_changes_the_minute_of_a_produce_order() 
     }
 }
 
+#[cfg(feature = "wire")]
+#[test]
+fn a_batch_that_is_too_large_does_not_extend_the_hold_of_a_produce_order() {
+    use Operation::{Send, Wait};
+    let mut world = World::<super::layer::LayerHost>::with_known_producer(Rules::ProduceOrder);
+    let too_large = Send(Some(Fault::TooLarge));
+    for operation in [Send(NOT_STORED), Send(None), Wait(30_000), too_large, Send(None)] {
+        world.apply(operation);
+    }
+    world.apply(Wait(30_000));
+    assert_eq!(world.send(None), None);
+    assert_eq!(world.send(None), Some(ErrorCode::OutOfOrderSequenceNumber));
+}
+
 /// Nothing else would keep its next batch from being stored behind a gap.
 #[test]
 fn an_unknown_producer_is_held_back_until_it_retries() {

@@ -270,6 +270,7 @@ impl ProduceOrder {
         let mut failure = Refusal::of_any_error(sequence, code, now);
         // A batch that has only waited does not extend the wait of a client that never retries.
         let held = exchange.write_at(position).filter(|it| it.is_after_refusal);
+        let held_until = held.as_ref().and_then(|it| it.held_until);
         if held.is_some()
             && let Some(mut cause) = previous.filter(|it| sequence.follows(it.batch))
         {
@@ -278,10 +279,9 @@ impl ProduceOrder {
             self.is_closed = !cause.holds_at(now);
             exchange.must_close |= self.is_closed;
             failure.deadline = cause.deadline;
-        } else if let Some(deadline) = held.and_then(|it| it.held_until) {
-            // The earlier batch has come on another connection.
-            failure.deadline = deadline;
         }
+        // The log waits for a batch that may be older than `previous`, or from another connection.
+        failure.deadline = failure.deadline.min(held_until.unwrap_or(failure.deadline));
         if self.failures.len() >= MAX_FAILURES {
             self.failures.retain(|_, it| !it.has_ended(now));
         }
