@@ -125,13 +125,13 @@ fn a_copy_of_a_running_node_restores_the_commands_up_to_its_time() -> Result {
     fs::remove_dir_all(cluster.directory(1))?;
     let (node, log) = cluster.start(0)?;
     // This observer has no checkpoint.
-    let (observer, observed) = cluster.start(2)?;
+    let (observer, observers_log) = cluster.start(2)?;
     commit(&observer, "early")?;
     let copies = thread::scope(|scope| {
         let copying = scope.spawn(|| {
             let copy = |number: usize| -> Result<_> {
                 let copy = cluster.directory(0).with_extension(number.to_string());
-                let (id, log) = [(0, &log), (2, &observed)][number % 2];
+                let (id, log) = [(0, &log), (2, &observers_log)][number % 2];
                 let count = log.commands().len();
                 let mut shell = Command::new("sh");
                 shell.args(["-ec", script]).env("directory", cluster.directory(id));
