@@ -47,6 +47,8 @@ def descriptions(report: Report, cluster: Cluster) -> None:
         wait(f"{group} has pushed its description", lambda group=group: SINK in topology(cluster, group, first))
     expected = topology(cluster, DELETED, first)
     for group in GROUPS:
+        # The push precedes the first assignment, and an application logs an error if it closes while that arrives.
+        wait(f"{group} runs its tasks", lambda group=group: int(cluster.load("status", group).get("tasks", 0)))
         cluster.load("stop", group)
     wait("both groups are empty", lambda: set(GROUPS) <= set(empty_groups(cluster)))
 

@@ -304,7 +304,11 @@ public final class Load {
                 return StreamThreadExceptionResponse.REPLACE_THREAD;
             });
             streams.start();
-            task.idle();
+            while (task.running) {
+                int tasks = streams.metadataForLocalThreads().stream().mapToInt(it -> it.activeTasks().size()).sum();
+                task.status.put("tasks", tasks);
+                Thread.sleep(POLL.toMillis());
+            }
         }
     }
 
