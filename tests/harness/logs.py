@@ -88,7 +88,8 @@ def summary_of(entry: str) -> str:
     # Python prints the exception after the stack trace, whose lines are indented.
     unindented = [line for line in lines[1:] if not line[:1].isspace()]
     shown = dict.fromkeys(lines[:2] + unindented[:1])
-    return re.sub(r"\d+", "N", " | ".join(shown)[:400])
+    # Each line is cut by itself, so that a long message leaves room for its exception.
+    return re.sub(r"\d+", "N", " | ".join(line[:400] for line in shown))
 
 
 def check_logs(report: Report, expected: Iterable[str | After]) -> None:
