@@ -51,17 +51,11 @@ pub fn prepare(
     timeout: Duration,
 ) -> Result<String, Error> {
     let (_, mut peers) = config.validate()?;
-    let node = new_node(node_id, address)?;
-    let address = Address { host: node.host().into(), port: node.port() };
+    let address = parse_address(address)?;
+    let node = storage::new_node(node_id, address.clone(), &mut new_random())?;
     let is_listed = peers.contains(&address);
     peers.retain(|it| *it != address);
     Preparation { config, name, node, peers, is_listed }.run(timeout).map_err(Error::from_boxed)
-}
-
-/// A node with a new directory id.
-pub(crate) fn new_node(node_id: i32, address: &str) -> Result<DynamicVoter, Error> {
-    let Address { host, port } = parse_address(address)?;
-    DynamicVoter::new(node_id, host, port, DirectoryId::random(&mut new_random())).map_err(invalid)
 }
 
 pub(crate) fn founded_cluster_id(name: &str, founder: &DynamicVoter) -> String {

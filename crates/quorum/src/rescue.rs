@@ -6,8 +6,8 @@ use super::host::delivery::{Delivery, Step};
 use super::host::error::{Error, ErrorKind};
 use super::host::machine::{self, StateMachine};
 use super::host::storage::{self, Disk, Draft, Identity, voter_node};
-use super::prepare::{founded_cluster_id, founded_name, new_node};
-use super::setup::{invalid, open, open_with};
+use super::prepare::{founded_cluster_id, founded_name};
+use super::setup::{invalid, new_random, open, open_with, parse_address};
 use kafka_coordination::kraft::format::DynamicVoter;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
 use kafka_coordination::kraft::voters::{KRaftVersion, VoterSet};
@@ -42,7 +42,8 @@ pub fn rescue(
     address: &str,
     state: &mut impl StateMachine,
 ) -> Result<String, Error> {
-    run(from.as_ref(), to.as_ref(), new_node(node_id, address)?, state).map_err(Error::from_boxed)
+    let node = storage::new_node(node_id, parse_address(address)?, &mut new_random())?;
+    run(from.as_ref(), to.as_ref(), node, state).map_err(Error::from_boxed)
 }
 
 fn run(

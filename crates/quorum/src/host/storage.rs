@@ -129,10 +129,19 @@ pub(crate) fn format(
     address: Address,
     random: &mut impl Random,
 ) -> Result<DynamicVoter> {
-    let node = DynamicVoter::new(node_id, address.host, address.port, DirectoryId::random(random))
-        .map_err(|error| Error::new(ErrorKind::InvalidInput, error.to_string()))?;
+    let node = new_node(node_id, address, random)?;
     store_new_identity(disk, &Identity { cluster_id: cluster_id.into(), node: node.clone() })?;
     Ok(node)
+}
+
+/// A node with a new directory id.
+pub(crate) fn new_node(
+    node_id: i32,
+    address: Address,
+    random: &mut impl Random,
+) -> Result<DynamicVoter, Error> {
+    DynamicVoter::new(node_id, address.host, address.port, DirectoryId::random(random))
+        .map_err(|error| Error::new(ErrorKind::InvalidInput, error.to_string()))
 }
 
 pub(crate) fn store_new_identity(disk: &mut impl Disk, identity: &Identity) -> Result<()> {
