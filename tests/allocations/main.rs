@@ -10,7 +10,7 @@ mod bounded_group;
 mod broker;
 mod classic_group;
 mod consumer_group;
-#[cfg(feature = "wire")]
+#[cfg(all(feature = "cluster", feature = "wire"))]
 mod fetch;
 mod group;
 #[path = "../support/heap.rs"]

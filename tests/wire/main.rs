@@ -30,7 +30,6 @@ mod sample_requests;
 #[path = "../support/seed.rs"]
 mod seed;
 mod share_fetch;
-#[cfg(feature = "share")]
 #[path = "../support/share_group.rs"]
 mod share_group_host;
 #[path = "../support/share_leader.rs"]

@@ -28,7 +28,6 @@ pub(crate) fn offset_for_leader_epoch() -> OffsetForLeaderEpochRequest {
 }
 
 #[test]
-#[cfg(feature = "cluster")]
 fn unknown_codes_and_recovery_states_count_as_unknown_server_errors() {
     use kafka_coordination::ErrorCode;
     use kafka_coordination::wire::partition::alter_partition_results;

@@ -7,10 +7,8 @@ mod host;
 mod list_offsets;
 mod produce;
 mod produce_order;
-#[cfg(feature = "cluster")]
 mod replicated;
 mod requests;
-#[cfg(feature = "share")]
 mod share_groups;
 mod streams;
 mod verification;
