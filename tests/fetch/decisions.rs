@@ -29,6 +29,13 @@ fn any_slot() -> Slot {
 }
 
 #[test]
+fn a_host_with_its_own_sessions_gets_its_index_back_from_a_read() {
+    for index in [0, 7, u32::MAX] {
+        assert_eq!(PartitionRead::new(Slot::new(index), 10, 0).slot().as_usize(), index as usize);
+    }
+}
+
+#[test]
 fn a_response_includes_the_partitions_that_changed() {
     for (result, expected, (high_watermark, log_start_offset)) in INCLUSION_CASES {
         let (is_included, reported) = inclusion(LAST_REPORTED, &result.to_read(any_slot()));

@@ -130,7 +130,7 @@ class Suite:
         # A test may include an example, a source file, or a page that prints its code.
         for folder in "crates", "docs", "examples", "src":
             (copy.parent / folder).symlink_to(ROOT / folder)
-        # A test may also include a released program, or a file of another test program.
+        # A test may also include a file of another test program.
         for other in (ROOT / "tests").iterdir():
             if not (copy / other.name).exists():
                 (copy / other.name).symlink_to(other)

@@ -174,6 +174,19 @@ fn exactly_once_has_everything() {
     check_before_and_after_a_restart(|| Program::with_arguments("exactly_once", &[&option, "0"]));
 }
 
+#[test]
+fn exactly_once_imports_a_directory_with_a_file_for_each_partition() {
+    let directory = Directory::copy("exactly_once");
+    let batches = std::fs::read(directory.path().join("firsts-0")).unwrap();
+    let option = format!("--data-dir={}", directory.path().display());
+    // The second start reads what the first has converted.
+    for _ in 0..2 {
+        let mut program = Program::with_arguments("exactly_once", &[&option, "0"]);
+        let fetched = fetch(&mut program.connect(), "firsts", 0);
+        assert_eq!(fetched.records.unwrap(), batches);
+    }
+}
+
 /// Starts `exactly_once` on these bytes as its file. Returns whether it listens.
 fn starts_with_file(directory: &Directory, file: &[u8]) -> bool {
     std::fs::write(directory.path().join("objects"), file).unwrap();
@@ -183,7 +196,7 @@ fn starts_with_file(directory: &Directory, file: &[u8]) -> bool {
 }
 
 /// A copy of the directory that today's `exactly_once` has opened.
-pub(crate) fn upgraded_directory() -> Directory {
+fn upgraded_directory() -> Directory {
     let directory = Directory::copy("standalone/exactly_once");
     assert!(starts_with_file(
         &directory,

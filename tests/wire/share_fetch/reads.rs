@@ -9,8 +9,10 @@ use crate::share_leader::{Leader, TIME, batch, headers};
 use alloc::collections::VecDeque;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
+use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::producer::{BatchHeader, EndMarker, MarkerKind, encode_marker};
-use kafka_coordination::wire::dispatch::ShareRead;
+use kafka_coordination::wire::dispatch::{Context, ShareEffect, ShareRead};
+use kafka_protocol::messages::{RequestHeader, ResponseKind};
 
 /// Opens the session of "m" on partition 0, and returns its read.
 fn pending_read(leader: &mut Leader) -> ShareRead {
@@ -37,6 +39,27 @@ fn a_fetch_reads_about_as_much_as_it_acquires() {
     let stored: Vec<_> = leader.log(a(0)).batches.values().take(50).cloned().collect();
     assert_eq!(records, stored.concat());
     assert!(leader.bytes_read < 2 * records.len(), "{}", leader.bytes_read);
+}
+
+#[test]
+fn a_response_as_a_message_has_the_records_of_all_buffers() {
+    let leader = &mut leader();
+    fill(leader, 0, 3, 1, 100);
+    let mut read = pending_read(leader);
+    leader.read_logs(&mut read);
+    leader.manager.read_completed(read, &leader.env);
+    let mut effects = core::iter::from_fn(|| leader.manager.poll(&leader.env));
+    let outcome =
+        effects.find_map(|it| if let ShareEffect::Respond(_, it) = it { Some(it) } else { None });
+    let (header, image) =
+        (RequestHeader::default().with_request_api_version(1), ClusterImage::new());
+    let context = Context::new(&header, [127, 0, 0, 1].into(), &image, 1, 1);
+    let ResponseKind::ShareFetch(response) = outcome.unwrap().into_response(&context, 7) else {
+        panic!()
+    };
+    assert_eq!((acquired(&response), response.throttle_time_ms), (vec![(0, 0, 2, 1)], 7));
+    let stored: Vec<_> = leader.log(a(0)).batches.values().cloned().collect();
+    assert_eq!(response.responses[0].partitions[0].records, Some(stored.concat().into()));
 }
 
 #[test]
