@@ -271,7 +271,8 @@ impl Host {
                         .remove(&connection)
                         .map(|(socket, _)| socket.shutdown(Shutdown::Both));
                 }
-                _ => {}
+                // Requests wait for the load anyway, and this host has no `host_apis`.
+                Output::Ready | Output::Request { .. } => {}
             }
         }
         HAS_POLLED.store(true, Ordering::Relaxed);

@@ -114,7 +114,12 @@ fn main() -> Result<(), BoxError> {
                 println!("controller {id} is active in epoch {epoch}");
             }
             // An observer casts no vote that it would have to persist, and serves no request.
-            _ => {}
+            ReplicaEffect::Persist(_)
+            | ReplicaEffect::Reply { .. }
+            | ReplicaEffect::StartEpoch { .. }
+            | ReplicaEffect::HighWatermark(_)
+            | ReplicaEffect::LeaderChanged { leader_id: None, .. }
+            | ReplicaEffect::ShutdownCompleted { .. } => {}
         }
         for error in errors {
             eprintln!("{error}");

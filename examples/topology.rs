@@ -238,7 +238,10 @@ impl Broker {
                     self.print_row(event, "appends the tombstones");
                 }
             }
-            other => panic!("nothing here leads to {other:?}"),
+            TopologyEffect::RefuseDeleteGroups { .. }
+            | TopologyEffect::Join { .. }
+            | TopologyEffect::RefuseJoin { .. }
+            | TopologyEffect::CleanupEnded { .. } => panic!("nothing here leads to {effect:?}"),
         }
     }
 

@@ -102,7 +102,6 @@ impl Broker {
                     self.coordinator.marked(mark, [result], env);
                 }
                 TransactionOutput::Respond { response, .. } => last_response = Some(response),
-                _ => panic!("an output of a feature that is not enabled"),
             }
         }
         last_response

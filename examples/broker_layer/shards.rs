@@ -171,7 +171,9 @@ impl<C> Shards<C> {
                     TransactionOutput::WriteMarker { mark, marker, partition } => {
                         return Some(Output::WriteMarker(mark, marker, partition));
                     }
-                    other => error!(?other, "this host cannot execute an output of a shard"),
+                    TransactionOutput::Append(_) => {
+                        error!("a shard has not appended its own batch");
+                    }
                 }
             }
         }

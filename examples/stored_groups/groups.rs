@@ -107,7 +107,6 @@ impl<C: Clock> Host<C> {
                 StoredGroupsOutput::Import => {
                     self.groups.import([], &self.clock).map_err(io::Error::other)?;
                 }
-                other => return Err(io::Error::other(format!("an unknown output: {other:?}"))),
             }
         }
         let ms = self.groups.next_deadline().map(|at| at.millis_since(self.clock.monotonic()));

@@ -64,7 +64,7 @@ impl HeartbeatResponse {
 /// An action that the host executes for a [`BrokerLifecycle`](super::BrokerLifecycle).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "an effect must be executed"]
-#[non_exhaustive]
+#[allow(clippy::exhaustive_enums, reason = "a host that forgets a variant must not compile")]
 pub enum LifecycleEffect {
     /// Send the [`registration`](super::BrokerLifecycle::registration), then call
     /// [`handle_registration_response`](super::BrokerLifecycle::handle_registration_response).

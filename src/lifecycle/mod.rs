@@ -41,7 +41,8 @@
 //!             lifecycle.handle_heartbeat_response(request, Ok(response), now);
 //!         }
 //!         LifecycleEffect::Entered(BrokerState::Recovery) => lifecycle.ready(now),
-//!         _ => {}
+//!         LifecycleEffect::Entered(_) => {}
+//!         LifecycleEffect::Failed(_) | LifecycleEffect::Halt { .. } => panic!("{effect:?}"),
 //!     }
 //! }
 //! assert_eq!((lifecycle.state(), lifecycle.epoch()), (BrokerState::Running, Some(40)));

@@ -12,7 +12,7 @@ use core::mem;
 
 /// An action that the host must execute. See [`ReplicaManager::poll_effect`].
 #[derive(Debug)]
-#[non_exhaustive]
+#[allow(clippy::exhaustive_enums, reason = "a host that forgets a variant must not compile")]
 #[must_use = "replication stalls unless each effect is executed"]
 pub enum Effect {
     /// A partition has changed; read its new state with [`ReplicaManager::partition`].

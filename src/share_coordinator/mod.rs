@@ -37,7 +37,7 @@ use table::{Table, Undo};
 /// An action for the host of a [`ShareShard`](crate::broker::ShareShard).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
-#[non_exhaustive]
+#[allow(clippy::exhaustive_enums, reason = "a host that forgets a variant must not compile")]
 pub enum ShareOutput {
     /// Send this response.
     Respond {

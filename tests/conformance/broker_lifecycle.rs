@@ -95,7 +95,7 @@ fn replay_scenario(scenario: &Fields<'_>) -> Result<(), String> {
                 }
                 LifecycleEffect::Entered(state) => ("state", json!(state_name(state))),
                 LifecycleEffect::Halt { .. } => ("halt", json!(true)),
-                _ => continue,
+                LifecycleEffect::Failed(_) => continue,
             };
             assert!(key != "sent" || actual.get(key).is_none(), "two requests in one step");
             actual[key] = value;

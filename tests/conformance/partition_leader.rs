@@ -369,7 +369,6 @@ impl<'a> Replay<'a> {
                 }
                 Effect::ListOffsets(request) => self.in_flight.list_offsets = Some(request),
                 Effect::Fetch { .. } => {}
-                other => return Err(format!("unknown effect {other:?}")),
             }
         }
         Ok(())

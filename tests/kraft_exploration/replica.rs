@@ -176,7 +176,7 @@ impl Replica {
                     is_queued = true;
                     changes.appended(id, end, leader);
                 }
-                _ => {}
+                ChangeEffect::Answer { .. } => {}
             }
         }
         is_queued

@@ -396,7 +396,7 @@ impl Harness<'_> {
                 }
                 Effect::ListOffsets(request) => self.model.list_offsets.push(request),
                 Effect::UpdateLog(update) => self.update_log(Some(update)),
-                _ => {}
+                Effect::Changed { .. } => {}
             }
         }
     }

@@ -289,7 +289,6 @@ impl Cluster {
             }
             ReplicaEffect::StartEpoch { .. } => {}
             ReplicaEffect::ShutdownCompleted { .. } => self.crash(index)?,
-            effect => return Err(format!("{effect:?} is not known")),
         }
         Ok(())
     }

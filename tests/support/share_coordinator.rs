@@ -102,7 +102,6 @@ impl ShareHost {
                     assert!(before < self.log.high_watermark(), "it deletes committed records");
                     self.deletions.push(before);
                 }
-                Some(other) => unreachable!("{other:?}"),
                 None if self.holds || self.log.high_watermark() == self.log.end_offset() => return,
                 None => self.log.advance_high_watermark(self.log.end_offset()),
             }

@@ -294,7 +294,6 @@ impl Leader {
                     self.manager.offset_listed(id, reply, &self.env);
                 }
                 ShareEffect::DeadLetter(letters) => self.dead_letters.push_back(letters),
-                other => panic!("{other:?}"),
             }
         }
         assert_eq!(self.manager.stats().pending_requests, self.requests.len());

@@ -107,7 +107,6 @@ impl Host {
                 TransactionOutput::WriteMarker { mark, marker, partition } => {
                     self.markers.push((mark, marker, partition.partition));
                 }
-                other => panic!("{other:?}"),
             }
         }
         last

@@ -178,7 +178,8 @@ impl Broker {
                     let _ = outboxes.get(&connection).map(|it| it.responses.send(response));
                 }
                 Output::Close { connection, .. } => drop(outboxes.remove(&connection)),
-                _ => {}
+                // Requests wait for the load anyway, and this host has no `host_apis`.
+                Output::Ready | Output::Request { .. } => {}
             }
         }
         Ok(core.next_deadline())

@@ -204,7 +204,8 @@ impl Connection<'_> {
                     }
                     self.call(|broker| broker.respond(id, response))?;
                 }
-                _ => {}
+                // The host executes these itself.
+                Output::Ready | Output::Storage { .. } | Output::Close { .. } => {}
             }
         }
     }

@@ -253,7 +253,7 @@ impl Host {
                     self.clients.get(&connection).map(|(thread, _)| thread.send(output));
                 }
                 Output::Close { connection, .. } => drop(self.clients.remove(&connection)),
-                _ => {}
+                Output::Ready => {}
             }
         }
     }

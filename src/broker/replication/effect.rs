@@ -11,7 +11,7 @@ use crate::topic::{TopicIdPartition, TopicName};
 
 /// An action that the host must execute. See [`Replication::poll_effect`].
 #[derive(Debug)]
-#[non_exhaustive]
+#[allow(clippy::exhaustive_enums, reason = "a host that forgets a variant must not compile")]
 #[must_use = "replication stalls unless each effect is executed"]
 pub enum ReplicationEffect {
     /// A partition has changed. [Mark it as dirty](PartitionChange::mark) in the fetch sessions,

@@ -211,7 +211,17 @@ struct Context<'a> {
 ///             replica.applied(to, random, now);
 ///         }
 ///         ReplicaEffect::StartEpoch { .. } | ReplicaEffect::HighWatermark(_) => {}
-///         effect => return Err(format!("this host does not execute {effect:?}").into()),
+///         ReplicaEffect::Send { .. }
+///         | ReplicaEffect::Reply { .. }
+///         | ReplicaEffect::Truncate { .. }
+///         | ReplicaEffect::OpenSnapshot(_)
+///         | ReplicaEffect::WriteSnapshot(_)
+///         | ReplicaEffect::InstallSnapshot(_)
+///         | ReplicaEffect::DropSnapshot
+///         | ReplicaEffect::LoadSnapshot(_)
+///         | ReplicaEffect::ShutdownCompleted { .. } => {
+///             unreachable!("this voter has no peer and no snapshot, and does not shut down")
+///         }
 ///     }
 /// }
 /// assert_eq!(state, ["a record"]);

@@ -238,7 +238,8 @@ impl Broker {
                     let caller = Caller::TransactionCoordinator(mark, partition.clone());
                     self.start_call(Call::write_marker(marker, partition), caller);
                 }
-                Some(_) => {}
+                // The shard appends its batches itself.
+                Some(TransactionOutput::Append(_)) => {}
                 None => break,
             }
         }

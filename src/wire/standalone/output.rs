@@ -9,11 +9,10 @@ use super::{ConnectionId, StorageId, StorageRequest};
 use crate::group::GroupStats;
 use crate::transaction::TransactionStats;
 
-/// What a [`Broker`] asks of its host. A later release emits a further variant only if a new config
-/// turns it on, so a host may ignore those that it does not know.
+/// What a [`Broker`] asks of its host.
 #[derive(Debug)]
 #[must_use = "clients wait until it is executed"]
-#[non_exhaustive]
+#[allow(clippy::exhaustive_enums, reason = "a host that forgets a variant must not compile")]
 pub enum Output {
     /// The broker has loaded its state and fenced earlier brokers. Requests wait until then.
     Ready,

@@ -11,12 +11,9 @@ use crate::group::GroupConfigError;
 use crate::request_id::RequestId;
 
 /// An action for the host, from [`poll`](super::StoredGroups::poll).
-///
-/// A new variant is emitted only for a feature that the host has enabled, so a host may treat an
-/// unknown variant as a bug.
 #[derive(Debug)]
 #[must_use = "clients wait until the output is executed"]
-#[non_exhaustive]
+#[allow(clippy::exhaustive_enums, reason = "a host that forgets a variant must not compile")]
 pub enum StoredGroupsOutput {
     /// Send the response to a request, unless its client has disconnected.
     #[non_exhaustive]

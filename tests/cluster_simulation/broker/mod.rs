@@ -649,7 +649,6 @@ impl Broker {
             ReplicationEffect::Fetch { leader_id } => self.send_fetch(leader_id, cx),
             ReplicationEffect::ListOffsets(request) => self.send_list_offsets(request, cx),
             ReplicationEffect::UpdateLog(update) => self.update_log(Some(update), cx),
-            other => panic!("{other:?}"),
         }
     }
 

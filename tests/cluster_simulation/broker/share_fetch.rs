@@ -197,7 +197,6 @@ impl Broker {
                 let at = cx.now.saturating_add(letters.backoff_ms().into());
                 self.share_partitions.delayed.push((at, Delayed::DeadLetters(letters)));
             }
-            Some(other) => panic!("{other:?}"),
             None => {
                 let delayed = &mut self.share_partitions.delayed;
                 let Some(due) = delayed.iter().position(|it| it.0 <= cx.now) else { return false };

@@ -131,7 +131,6 @@ impl Broker {
                 let _ =
                     self.replication.delete_records(request, log, before, WRITE_TIMEOUT_MS, cx.now);
             }
-            other => panic!("{other:?}"),
         }
     }
 

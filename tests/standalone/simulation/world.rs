@@ -565,7 +565,7 @@ impl<'a> World<'a> {
                 let caller = Some((number, id));
                 self.operations.push(Operation { caller, request, response: None, due_ms });
             }
-            other => panic!("{other:?}"),
+            other @ Output::Request { .. } => panic!("{other:?}"),
         }
     }
 }

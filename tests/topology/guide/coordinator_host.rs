@@ -82,7 +82,10 @@ impl Shard {
             TopologyEffect::Join { .. }
             | TopologyEffect::RefuseJoin { .. }
             | TopologyEffect::CleanupEnded { .. } => {}
-            other => host.send(other),
+            TopologyEffect::Set { .. }
+            | TopologyEffect::Delete(_)
+            | TopologyEffect::AnswerPush { .. }
+            | TopologyEffect::RefuseDeleteGroups { .. } => host.send(effect),
         }
     }
 

@@ -111,7 +111,12 @@ impl Descriptions {
                 shard.join(operation, self.may_remove(shard, &group_id));
                 self.observe(shard, &group_id);
             }
-            other => shard.send(other),
+            TopologyEffect::Set { .. }
+            | TopologyEffect::Delete(_)
+            | TopologyEffect::AnswerPush { .. }
+            | TopologyEffect::RefuseDeleteGroups { .. }
+            | TopologyEffect::RefuseJoin { .. }
+            | TopologyEffect::CleanupEnded { .. } => shard.send(effect),
         }
     }
 

@@ -281,7 +281,12 @@ impl LifecycleManager {
                         it.handle_heartbeat_response(request, result, now);
                     });
                 }
-                Some(_) => {}
+                // `update_lifecycle` acts on the state that these report.
+                Some(
+                    LifecycleEffect::Entered(_)
+                    | LifecycleEffect::Failed(_)
+                    | LifecycleEffect::Halt { .. },
+                ) => {}
                 None => {
                     let Some(deadline) = lock(&self.lifecycle).next_deadline() else { return };
                     let delay_ms = deadline.millis_since(self.quorum.now()).max(0).unsigned_abs();

@@ -181,7 +181,12 @@ impl<'a> Observer<'a> {
                 info!(controller, epoch, "found the active controller");
             }
             // An observer casts no vote that it would have to persist, and serves no request.
-            _ => {}
+            ReplicaEffect::Persist(_)
+            | ReplicaEffect::Reply { .. }
+            | ReplicaEffect::StartEpoch { .. }
+            | ReplicaEffect::HighWatermark(_)
+            | ReplicaEffect::LeaderChanged { leader_id: None, .. }
+            | ReplicaEffect::ShutdownCompleted { .. } => {}
         }
         Ok(())
     }

@@ -342,7 +342,10 @@ impl Replicas {
                 ReplicationEffect::DeleteRecordsResponse { request, error, low_watermark } => {
                     notifications.extend(state.complete(request, (error, low_watermark)));
                 }
-                request => {
+                request @ (ReplicationEffect::AlterPartition(_)
+                | ReplicationEffect::Fetch { .. }
+                | ReplicationEffect::ListOffsets(_)
+                | ReplicationEffect::UpdateLog(_)) => {
                     state.requests.push_back(request);
                     self.has_requests.notify_one();
                 }

@@ -29,7 +29,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
-use tracing::warn;
 
 const FETCHER: &str = "fetcher-0";
 /// The versions with leader epochs, up to the latest that `kafka-protocol` encodes.
@@ -93,7 +92,10 @@ impl Replicator {
                         request,
                     ));
                 }
-                effect => warn!(?effect, "an unknown effect of replication is ignored"),
+                // `Replicas` executes these itself, and queues none.
+                ReplicationEffect::Changed(_)
+                | ReplicationEffect::ProduceResponse { .. }
+                | ReplicationEffect::DeleteRecordsResponse { .. } => {}
             }
         }
     }

@@ -32,7 +32,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
-use tracing::error;
 
 /// The share sessions and share partitions of the broker.
 #[derive(Debug)]
@@ -199,7 +198,6 @@ impl SharePartitions {
                 let result = shares.produce(&mut letters).await;
                 shares.update(|it, env| it.manager.dead_letters_produced(letters, result, env));
             }),
-            effect => error!("an effect of share partitions is not executed: {effect:?}"),
         }
     }
 
