@@ -6,6 +6,7 @@ use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, OffsetToCommit, OffsetToFetch, Offsets, OffsetsConfig,
     OffsetsEffect,
 };
+use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{Monotonic, RequestId, Timestamp, TopicId};
 use std::hint::black_box;
 
@@ -65,8 +66,9 @@ fn offsets(criterion: &mut Criterion, groups: usize) {
         require_stable: false,
         partitions: Some(&requested),
     };
+    let image = ClusterImage::new();
     let case = || {
-        host.offsets.fetch(RequestId(1), black_box(&fetch), None, NOW, TIME);
+        host.offsets.fetch_with_image(RequestId(1), black_box(&fetch), None, &image, NOW, TIME);
         black_box(host.offsets.poll_effect());
     };
     measure(criterion, &format!("offsets/fetch of 10/{groups}"), case);

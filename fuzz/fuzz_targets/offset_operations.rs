@@ -12,6 +12,7 @@ use kafka_coordination::group::offsets::{
 };
 use kafka_coordination::group::{GroupWrite, GroupWriteKind};
 use kafka_coordination::group_record::GroupRecord;
+use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId};
 use libfuzzer_sys::fuzz_target;
 use std::collections::BTreeSet;
@@ -137,7 +138,7 @@ fn run(mut input: Input<'_>) {
                 let (group_id, member_id, partitions) = (group, None, None);
                 let fetch =
                     FetchOffsets { group_id, member_id, epoch: -1, require_stable, partitions };
-                offsets.fetch(request, &fetch, view, now, time);
+                offsets.fetch_with_image(request, &fetch, view, &ClusterImage::new(), now, time);
             }
             6 => {
                 pending_requests.insert(last_request_id);

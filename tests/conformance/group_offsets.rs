@@ -17,6 +17,7 @@ use kafka_coordination::group::offsets::{
 };
 use kafka_coordination::group::{GroupWriteId, GroupWriteKind};
 use kafka_coordination::group_record::GroupRecord;
+use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -362,7 +363,7 @@ impl<'a> Replay<'a> {
             committed_views.get(group_id).copied().filter(|view| *view != simple_group())
         };
         with_view(view, member_id.unwrap_or_default(), None, |view| {
-            state_machine.fetch(request, &fetch, view, now, time);
+            state_machine.fetch_with_image(request, &fetch, view, &ClusterImage::new(), now, time);
         });
         Ok(())
     }

@@ -4,9 +4,14 @@
 use crate::fields::{Fields, check_eq};
 use crate::partition_leader::error_string;
 use bytes::{Bytes, BytesMut};
+use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::partition::{AcceptedIsr, AlterPartitionRequest, IsrMember, IsrProposal};
+use kafka_coordination::wire::dispatch::{Context, offset_for_leader_epoch};
+use kafka_coordination::wire::kafka_protocol::messages::{
+    OffsetForLeaderEpochResponse, RequestHeader,
+};
 use kafka_coordination::wire::partition::{
-    EpochQuery, alter_partition_request, alter_partition_results, offset_for_leader_epoch_response,
+    EpochQuery, alter_partition_request, alter_partition_results,
 };
 use kafka_coordination::wire::{decode_request, decode_response};
 use kafka_coordination::{ErrorCode, OffsetAndEpoch, RequestId, TopicIdPartition};
@@ -57,7 +62,7 @@ pub(crate) fn replay(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
                 (topic["topic"].clone(), int(&it["partition"]), current, int(&it["leaderEpoch"]))
             });
             let mut queries = Vec::new();
-            offset_for_leader_epoch_response(&request, |it| {
+            epoch_response(&request, |it| {
                 queries.push((
                     it.topic.into(),
                     it.partition,
@@ -75,7 +80,7 @@ pub(crate) fn replay(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
                     .map(|()| Some(end).filter(|end| *end != OffsetAndEpoch::new(-1, -1)))
             });
             let lookup = |_: EpochQuery<'_>| results.next().expect("a result for each partition");
-            let response = offset_for_leader_epoch_response(&request_for(fields), lookup)
+            let response = epoch_response(&request_for(fields), lookup)
                 .with_throttle_time_ms(int(&fields["throttleTimeMs"]));
             check_eq("bytes", &body, &encode(&response, version)?)
         }
@@ -148,4 +153,14 @@ fn int(value: &Value) -> i32 {
 
 fn long(value: &Value) -> i64 {
     value.as_i64().expect("an integer")
+}
+
+/// The response of a broker without access control.
+fn epoch_response(
+    request: &OffsetForLeaderEpochRequest,
+    lookup: impl FnMut(EpochQuery<'_>) -> Result<Option<OffsetAndEpoch>, ErrorCode>,
+) -> OffsetForLeaderEpochResponse {
+    let (header, image) = (RequestHeader::default(), ClusterImage::new());
+    let context = Context::new(&header, [127, 0, 0, 1].into(), &image, 1, 1);
+    offset_for_leader_epoch(request, &context, lookup)
 }

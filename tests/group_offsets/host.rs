@@ -12,6 +12,7 @@ use kafka_coordination::group::offsets::{
 };
 use kafka_coordination::group::{GroupWrite, GroupWriteId, GroupWriteKind};
 use kafka_coordination::group_record::{GroupRecord, OffsetCommitValue};
+use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -451,7 +452,14 @@ impl Host {
         for (request, (group_id, require_stable)) in (first_id..).zip(cases) {
             let (member_id, partitions) = (None, Some(&partitions[..]));
             let fetch = FetchOffsets { group_id, member_id, epoch: -1, require_stable, partitions };
-            state_machine.fetch(RequestId(request), &fetch, None, now, time);
+            state_machine.fetch_with_image(
+                RequestId(request),
+                &fetch,
+                None,
+                &ClusterImage::new(),
+                now,
+                time,
+            );
         }
         if let Some((write, _)) = &self.in_flight {
             state_machine.appended(*write, Ok(self.log_end_offset));

@@ -85,7 +85,8 @@
 //!     require_stable: false,
 //!     partitions: Some(partitions),
 //! };
-//! offsets.fetch(RequestId(2), &fetch, None, now, time);
+//! let image = kafka_coordination::metadata::ClusterImage::new();
+//! offsets.fetch_with_image(RequestId(2), &fetch, None, &image, now, time);
 //! let committed =
 //!     FetchedOffset::Committed { offset: 42, leader_epoch: None, metadata: "".into() };
 //! let fetched = FetchedOffsets::Asked(vec![committed]);

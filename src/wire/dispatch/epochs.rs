@@ -33,7 +33,7 @@ pub struct EpochQuery<'a> {
 pub fn offset_for_leader_epoch(
     request: &OffsetForLeaderEpochRequest,
     context: &Context<'_>,
-    lookup: impl FnMut(EpochQuery<'_>) -> Result<Option<OffsetAndEpoch>, ErrorCode>,
+    mut lookup: impl FnMut(EpochQuery<'_>) -> Result<Option<OffsetAndEpoch>, ErrorCode>,
 ) -> OffsetForLeaderEpochResponse {
     let is_broker = context.allows(Operation::ClusterAction, Resource::Cluster);
     let authorize = |topic: &str| {
@@ -43,15 +43,6 @@ pub fn offset_for_leader_epoch(
             context.authorize(Operation::Describe, Resource::Topic(topic))
         }
     };
-    authorized_epoch_response(request, authorize, lookup)
-}
-
-/// Calls `authorize` once for each topic, and `lookup` for the partitions of those that pass.
-pub(in crate::wire) fn authorized_epoch_response(
-    request: &OffsetForLeaderEpochRequest,
-    authorize: impl Fn(&str) -> Result<(), ErrorCode>,
-    mut lookup: impl FnMut(EpochQuery<'_>) -> Result<Option<OffsetAndEpoch>, ErrorCode>,
-) -> OffsetForLeaderEpochResponse {
     let topics = request.topics.iter().map(|topic| {
         let authorization = authorize(&topic.topic);
         let partitions = topic.partitions.iter().map(|data| {

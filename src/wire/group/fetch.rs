@@ -127,16 +127,6 @@ impl PendingFetch {
         })
     }
 
-    /// Like [`response_for`](Self::response_for), on a broker without access control: the client
-    /// may describe every topic.
-    pub fn response(
-        self,
-        result: Result<FetchedOffsets, OffsetsError>,
-        image: &dyn MetadataImage,
-    ) -> OffsetFetchResponseGroup {
-        self.response_for(result, image, |_| true)
-    }
-
     /// Builds the group's entry in the response. O(partitions).
     ///
     /// If the request is for all partitions, this omits the topics for which `may_describe` returns
@@ -200,7 +190,7 @@ impl PendingFetch {
 }
 
 /// The response to an `OffsetFetch` request of this version, from the
-/// [entries](PendingFetch::response) of its groups.
+/// [entries](PendingFetch::response_for) of its groups.
 pub fn offset_fetch_response(
     groups: Vec<OffsetFetchResponseGroup>,
     version: i16,

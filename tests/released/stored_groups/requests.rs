@@ -154,7 +154,7 @@ pub(crate) fn resume(
             pending.response(it).into()
         }
         (Response::Offsets(OffsetsAnswer::Fetch(it)), Pending::Fetch(pending, mut fetches)) => {
-            fetches.done.push(pending.response(it, env.image));
+            fetches.done.push(pending.response_for(it, env.image, |_| true));
             return fetch_next(id, fetches, groups, env);
         }
         _ => return Step::Disconnect,

@@ -243,7 +243,7 @@ impl Host {
                     let GroupResponse::Offsets(OffsetsAnswer::Fetch(result)) = result else {
                         panic!("{result:?}")
                     };
-                    pending.response(result, &self.image)
+                    pending.response_for(result, &self.image, |_| true)
                 });
                 offset_fetch_response(groups.collect(), version).into()
             }

@@ -318,8 +318,9 @@ fn a_group_error_is_in_the_field_that_the_version_has() {
     let code = ErrorCode::UnknownMemberId.code();
     for version in 1..=10 {
         let groups = PendingFetch::each(fetch_request(version), version, image, |_| true);
-        let groups =
-            groups.into_iter().map(|group| group.response(Err(OffsetsError::UnknownMember), image));
+        let groups = groups
+            .into_iter()
+            .map(|group| group.response_for(Err(OffsetsError::UnknownMember), image, |_| true));
         let response = offset_fetch_response(groups.collect(), version);
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         let partitions: Vec<_> = partitions.map(|it| it.error_code).collect();

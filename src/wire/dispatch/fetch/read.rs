@@ -179,7 +179,8 @@ impl FetchExchange {
 
     /// Like [`start`](Self::start), for a log that is open in `replication`. The first pass of a
     /// follower's fetch acknowledges the records below its fetch offset, so poll the effects
-    /// afterwards. Costs as much as [`Replication::read`].
+    /// afterwards. O(replicas + delayed operations that complete), without allocation unless the ISR
+    /// changes.
     ///
     /// Kafka's follower appends all batches of a partition to one segment, and stops fetching if
     /// they do not fit. So a follower gets at most the topic's `segment.bytes`, and at most
