@@ -55,6 +55,9 @@ fn an_invalid_config_is_named() {
         ("checkpoint_writes", |it| it.checkpoint_writes = 0),
         ("retention_check_interval_ms", |it| it.retention_check_interval_ms = 0),
         ("groups", |it| it.groups = it.groups.clone().with_session_timeouts_ms(2, 1)),
+        ("groups", |it| {
+            it.groups = it.groups.clone().with_streams_groups(StreamsConfig::default());
+        }),
         ("transactions", |it| it.transactions = it.transactions.clone().with_ids_max(0)),
         ("producers", |it| {
             it.producers = ProducerConfig::default().with_expiration(Duration::ZERO);
@@ -69,17 +72,6 @@ fn an_invalid_config_is_named() {
         assert!(matches!(error, BrokerError::Config { name, .. } if name == *field), "{error}");
         assert_eq!(Broker::new(config, SeededRandom::new(0)).unwrap_err(), error);
     }
-}
-
-#[test]
-fn a_config_with_streams_groups_gets_a_warning() {
-    let config =
-        changed(|it| it.groups = it.groups.clone().with_streams_groups(StreamsConfig::default()));
-    let logged = events(|| drop(Host::new(config)));
-    assert!(
-        logged.iter().any(|it| it.starts_with("WARN the broker serves no streams")),
-        "{logged:?}"
-    );
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The broker configs that bound other configs, and the rules between static configs.
 //!
 //! What Kafka starts with, this broker starts with. What Kafka refuses is an error, or a warning if
-//! version 0.1.1 has accepted it.
+//! this broker can run with it.
 
 use super::file::{ConfigError, Problems};
 use super::static_config::{
@@ -18,7 +18,7 @@ const SOCKET_TIMEOUT: &str = "replica.socket.timeout.ms";
 const MIN_CLASSIC_SESSION: &str = "group.min.session.timeout.ms";
 const MAX_CLASSIC_SESSION: &str = "group.max.session.timeout.ms";
 
-/// Version 0.1.1 has ignored these configs, so an invalid value only gets a warning.
+/// An invalid value of these configs only gets a warning, since an error would stop a broker that can run.
 pub(super) const LENIENT_CONFIGS: &[ConfigDefinition] = &[
     broker_config("fetch.max.bytes", Int(1_024, i32::MAX), "57671680"),
     broker_config("group.consumer.max.assignment.interval.ms", NON_NEGATIVE_INT, "15000"),
@@ -69,7 +69,7 @@ macro_rules! bounded {
     };
 }
 
-/// Version 0.1.1 has refused a default above the default of its maximum.
+/// A default above the default of its maximum can be an error for these configs.
 const CAPPED: &[Bounded] = &[
     bounded!("consumer", "assignment.interval.ms"),
     bounded!("share", "assignment.interval.ms"),
@@ -84,7 +84,7 @@ const CAPPED: &[Bounded] = &[
     },
 ];
 
-/// Version 0.1.1 has accepted any default.
+/// A default outside its bounds only gets a warning for these configs.
 const UNCAPPED: &[Bounded] = &[
     bounded!("consumer", "heartbeat.interval.ms"),
     bounded!("consumer", "session.timeout.ms"),

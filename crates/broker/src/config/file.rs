@@ -182,7 +182,7 @@ impl ConfigFile {
         }
     }
 
-    /// Parses an `INT` of Kafka. Version 0.1.1 has accepted larger numbers, which are capped.
+    /// Parses an `INT` of Kafka. A larger number is capped, since an error would stop a broker that can run.
     pub(crate) fn int(&self, setting: Setting<'_>, min: i32) -> Result<i32, ConfigError> {
         let expected = format!("expected a number from {min} to {}", i32::MAX);
         let number = setting.value.parse().ok().filter(|it: &i128| *it >= min.into());
