@@ -180,9 +180,9 @@ impl Preparation<'_> {
                         obstacles.push(format!("{state}, which has another name"));
                     }
                 }
-                Err(error) => obstacles.push(format!(
-                    "{host}:{port} is down, refuses this node, or runs an older release: {error}"
-                )),
+                Err(error) => {
+                    obstacles.push(format!("{host}:{port} is down, or refuses this node: {error}"));
+                }
             }
         }
         if !self.is_listed {

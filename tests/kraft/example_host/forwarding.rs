@@ -140,14 +140,14 @@ fn assert_not_applied(follower: &Node, reason: &str) {
 }
 
 #[test]
-fn an_older_leader_gets_no_command_and_the_error_says_to_finish_the_upgrade() -> Result<()> {
+fn a_leader_that_closes_each_connection_gets_no_command() -> Result<()> {
     let sent = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&sent);
     let (_leader, follower) = start(move |_, count, _| {
         counter.fetch_add(count, Ordering::SeqCst);
         None
     })?;
-    assert_not_applied(&follower, "finish the upgrade");
+    assert_not_applied(&follower, "does not respond");
     assert_eq!(sent.load(Ordering::SeqCst), 0);
     Ok(())
 }

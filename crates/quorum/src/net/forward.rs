@@ -31,11 +31,9 @@ const UNKNOWN_VERSION: u8 = 2;
 const MAX_TRUSTED_PAUSE: Duration = Duration::from_millis(100);
 /// The pause before commands are sent again.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// A leader that does not know the frame logs a warning for each.
-const OLD_LEADER_PAUSE: Duration = Duration::from_secs(1);
 
-const OLD_LEADER: &str = "the leader does not take forwarded commands. If it runs an older \
-    release, finish the upgrade of all nodes";
+const OTHER_VERSION: &str = "the leader does not take this version of forwarded commands. If it \
+    runs an older release, finish the upgrade of all nodes";
 
 fn encode_request(cluster_id: &str, commands: &[Bytes]) -> Result<Vec<u8>> {
     let mut frame = FORWARD_PREFIX.to_vec();
@@ -87,7 +85,7 @@ fn decode_response(mut frame: Bytes, count: usize) -> Result<Vec<(Outcome, i64)>
     match frame.try_get_u8().map_err(cut_short)? {
         ACCEPTED => {}
         OTHER_CLUSTER => return Err("the leader's address leads to another cluster".into()),
-        UNKNOWN_VERSION => return Err(OLD_LEADER.into()),
+        UNKNOWN_VERSION => return Err(OTHER_VERSION.into()),
         status => return Err(format!("the leader responds with the status {status}").into()),
     }
     let mut outcomes = Vec::new();
@@ -150,9 +148,8 @@ pub(crate) fn forward(
     });
     let mut link =
         link.map_or_else(|| Link::open(peers, leader, following), Ok).map_err(|obstacle| {
-            let pause = if obstacle == OLD_LEADER { OLD_LEADER_PAUSE } else { RETRY_PAUSE };
             shared.with(|calls| calls.proposals.obstacle = obstacle);
-            pause
+            RETRY_PAUSE
         })?;
     let (keys, commands) = shared.with(|calls| calls.proposals.take_forwarded());
     // A dead connection delays the next batch, so the wait is long only if a caller waits too. A leader
@@ -181,8 +178,8 @@ pub(crate) fn forward(
 }
 
 impl Link {
-    /// An older node closes the connection at this frame, which would leave the outcome of its
-    /// commands unknown. So the first frame has none.
+    /// The first frame has no commands. It checks the cluster id and the version, and if the connection
+    /// fails at it, no outcome is unknown.
     fn open(peers: &Peers, leader: &Leader, following: Weak<()>) -> Result<Box<Self>, String> {
         let Leader { host, address: leader, .. } = leader;
         let routes = routes(&leader.ip().to_string(), leader.port(), &[*leader]);
@@ -194,10 +191,10 @@ impl Link {
         connection.frames.set_owner(following);
         let mut link = Box::new(Self { connection, used_at: Instant::now() });
         link.exchange(peers, &[], peers.timeout).map_err(|error| {
-            match error.downcast_ref().map(io::Error::kind) {
-                Some(io::ErrorKind::UnexpectedEof) => OLD_LEADER.into(),
-                Some(_) => format!("the leader at {leader} does not respond: {error}"),
-                None => error.to_string(),
+            if error.is::<io::Error>() {
+                format!("the leader at {leader} does not respond: {error}")
+            } else {
+                error.to_string()
             }
         })?;
         Ok(link)
