@@ -11,7 +11,7 @@ use thiserror::Error;
 /// record's epoch. In the metadata quorum it is also the id of a snapshot of that prefix. Values
 /// are ordered by epoch, then by offset, so the log with the greater end is more up to date.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct OffsetAndEpoch {
     /// The offset. An end offset is exclusive.
     pub offset: i64,

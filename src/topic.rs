@@ -292,7 +292,7 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
 /// A partition, identified by topic name and index.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct TopicPartition {
     /// The topic's name.
     pub topic: TopicName,
@@ -316,7 +316,7 @@ impl fmt::Display for TopicPartition {
 
 /// A partition, identified by topic id and index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct TopicIdPartition {
     /// The topic's id.
     pub topic_id: TopicId,

@@ -12,7 +12,7 @@ use thiserror::Error;
 
 /// The identity of a replica, and its election and fetch timeouts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "hosts construct it and must set every field")]
 pub struct QuorumConfig {
     /// `node.id`, at least 0. `None` for a tool that is only an observer.
     pub local_id: Option<i32>,

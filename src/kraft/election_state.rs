@@ -21,7 +21,7 @@ pub struct ElectionState {
 /// A node id is negative where the id of a real node is required.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("node id {id} is negative")]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "an error has only its rejected values")]
 pub struct NegativeNodeId {
     /// The id.
     pub id: i32,

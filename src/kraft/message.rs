@@ -25,7 +25,7 @@ use bytes::Bytes;
 
 /// A node to connect to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct Node {
     /// The node id; negative for a bootstrap server, of which only the address is known.
     pub id: i32,
@@ -44,7 +44,7 @@ impl Node {
 
 /// The fields that all requests have in common.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "hosts construct it and must set every field")]
 pub struct RequestHeader<'a> {
     /// The cluster id of the request; `None` matches every cluster. An empty string is not treated
     /// as `None`, and does not match.
@@ -60,7 +60,7 @@ pub struct RequestHeader<'a> {
 
 /// `Vote`: the sender asks for the receiver's vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct VoteRequest {
     /// The replica that the request is meant for; `None` in version 0.
     pub voter: Option<ReplicaKey>,
@@ -76,7 +76,7 @@ pub struct VoteRequest {
 
 /// `BeginQuorumEpoch`: the sender announces that it is the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct BeginQuorumEpochRequest {
     /// The replica that the request is meant for; `None` in version 0.
     pub voter: Option<ReplicaKey>,
@@ -90,7 +90,7 @@ pub struct BeginQuorumEpochRequest {
 
 /// `EndQuorumEpoch`: the sender has resigned.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct EndQuorumEpochRequest {
     /// The sender.
     pub leader_id: i32,
@@ -104,7 +104,7 @@ pub struct EndQuorumEpochRequest {
 
 /// The high watermark that a fetcher knows (KIP-1166).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_enums, reason = "the values that the protocol has")]
 pub enum KnownHighWatermark {
     /// The request version has no such field. A new high watermark alone does not complete the
     /// delayed fetch.
@@ -117,7 +117,7 @@ pub enum KnownHighWatermark {
 
 /// `Fetch` of the metadata partition: the sender asks for the records after the end of its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct FetchRecordsRequest {
     /// The sender. A fetcher without a node id sends a negative id, and the leader does not track
     /// it.
@@ -136,7 +136,7 @@ pub struct FetchRecordsRequest {
 
 /// `FetchSnapshot`: the sender requests a chunk of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct FetchSnapshotRequest {
     /// The sender.
     pub replica: ReplicaKey,
@@ -153,7 +153,7 @@ pub struct FetchSnapshotRequest {
 /// When the leader responds to an `AddRaftVoter`: the `AckWhenCommitted` field (KIP-1186).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[doc(alias = "AckWhenCommitted")]
-#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_enums, reason = "the values that the protocol has")]
 pub enum Acknowledge {
     /// When the new voter set is committed.
     #[default]
@@ -165,7 +165,7 @@ pub enum Acknowledge {
 
 /// `AddRaftVoter`, as a leader receives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct AddVoter<'a> {
     /// The cluster id of the request; `None` matches every cluster. An empty string is not treated
     /// as `None`, and does not match.
@@ -180,7 +180,7 @@ pub struct AddVoter<'a> {
 
 /// `RemoveRaftVoter`, as a leader receives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct RemoveVoter<'a> {
     /// The cluster id of the request, as in [`AddVoter`].
     pub cluster_id: Option<&'a str>,
@@ -191,7 +191,7 @@ pub struct RemoveVoter<'a> {
 /// `UpdateRaftVoter`, as a leader receives it: a voter reports its endpoints and the levels of
 /// `kraft.version` that it supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct UpdateVoter<'a> {
     /// The cluster id of the request, as in [`AddVoter`].
     pub cluster_id: Option<&'a str>,
@@ -212,7 +212,7 @@ pub struct UpdateVoter<'a> {
 
 /// `AddRaftVoter`, as a replica sends it to become a voter (KIP-1186).
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct AddVoterRequest {
     /// The request timeout, in milliseconds.
     pub timeout_ms: i32,
@@ -224,7 +224,7 @@ pub struct AddVoterRequest {
 
 /// `UpdateRaftVoter`, as a voter sends it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct UpdateVoterRequest {
     /// The sender's current leader epoch.
     pub leader_epoch: i32,
@@ -264,7 +264,7 @@ pub enum Request {
 /// body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(alias = "PartitionData")]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct PartitionAnswer<T> {
     /// The partition-level error code.
     pub error: ErrorCode,
@@ -279,7 +279,7 @@ pub struct PartitionAnswer<T> {
 /// A response about the metadata partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(alias = "Response")]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct Answer<T> {
     /// The top-level error code.
     pub error: ErrorCode,
@@ -299,7 +299,7 @@ impl<T> Answer<T> {
 
 /// The API-specific fields of a `Fetch` response; `R` is the type of the records.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct FetchedRecords<R> {
     /// The leader's high watermark, if it knows one.
     pub high_watermark: Option<i64>,
@@ -316,7 +316,7 @@ pub struct FetchedRecords<R> {
 
 /// The API-specific fields of a `FetchSnapshot` response; `R` is the type of the bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct FetchedSnapshot<R> {
     /// The snapshot id.
     pub snapshot: OffsetAndEpoch,
@@ -330,7 +330,7 @@ pub struct FetchedSnapshot<R> {
 
 /// A batch of the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct LogBatch {
     /// The offset of the first record.
     pub base_offset: i64,
@@ -344,7 +344,7 @@ pub struct LogBatch {
 
 /// The records of a [`LogBatch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_enums, reason = "a host must handle every variant")]
 pub enum BatchContent {
     /// Data records of the host's state machine, not yet encoded: the value of each record.
     Records(Vec<Bytes>),

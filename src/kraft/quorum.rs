@@ -35,7 +35,7 @@ pub struct QuorumState {
 /// The result of a state transition of the quorum state, such as to `Follower`.
 #[derive(Debug)]
 #[must_use]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "only the tests of this crate use it")]
 pub struct Entered {
     /// The previous state.
     pub left: EpochState,
@@ -46,7 +46,7 @@ pub struct Entered {
 /// The result of [`QuorumState::start`].
 #[derive(Debug)]
 #[must_use]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "only the tests of this crate use it")]
 pub struct Started {
     /// The initial quorum state.
     pub quorum: QuorumState,

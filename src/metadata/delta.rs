@@ -79,7 +79,7 @@ impl ImageDelta {
 
 /// A topic that a delta created, changed or deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct ChangedTopic {
     /// The topic's id.
     pub id: TopicId,

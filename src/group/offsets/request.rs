@@ -184,7 +184,7 @@ impl RefusedPartitions {
 /// The response to an offsets request, `DeleteGroups` or `WriteTxnMarkers`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "one variant for each request type")]
-// Released with this representation.
+// With a tag of a whole word, it moves through queues in aligned pieces.
 #[repr(u64)]
 #[doc(alias("OffsetCommitResponse", "OffsetFetchResponse", "OffsetDeleteResponse"))]
 pub enum OffsetsAnswer {

@@ -117,7 +117,7 @@ impl fmt::Debug for Topics<'_> {
 
 /// The base timestamp from which the retention of an offset is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_enums, reason = "hosts choose among all variants")]
 #[doc(alias = "OffsetExpirationCondition")]
 pub enum ExpiryBase {
     /// No offset of the group expires.

@@ -8,7 +8,7 @@ use thiserror::Error;
 
 /// A voter's response to a `Vote` request. Kafka: `EpochElection.VoterState`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_enums, reason = "only the tests of this crate use it")]
 #[doc(alias = "VoterState")]
 pub enum VoterAnswer {
     /// No response yet.
@@ -33,7 +33,7 @@ pub struct VoteTally {
 /// The id is not in the election's voter set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("{id} is not a voter of this election")]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "only the tests of this crate use it")]
 pub struct UnknownVoter {
     /// The id.
     pub id: i32,

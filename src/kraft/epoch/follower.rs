@@ -40,7 +40,7 @@ impl Unattached {
 /// decrease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("high watermark {new:?} does not follow on the known {known}")]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "only the tests of this crate use it")]
 pub struct HighWatermarkRegression {
     /// The high watermark that the follower knows.
     pub known: i64,

@@ -42,7 +42,7 @@ pub enum InitialQuorum {
 
 /// A log directory of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "hosts construct it and must set every field")]
 pub struct LogDirectory<'a> {
     /// The directory's path.
     pub path: &'a str,
@@ -52,7 +52,7 @@ pub struct LogDirectory<'a> {
 
 /// A request to format a node's storage.
 #[derive(Clone, Debug)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "hosts construct it and must set every field")]
 pub struct FormatRequest<'a> {
     /// The node's configuration.
     pub node: &'a NodeConfig,
@@ -73,7 +73,7 @@ pub struct FormatRequest<'a> {
 
 /// What to do with directories that are formatted already.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_enums, reason = "a host must handle every variant")]
 pub enum Formatted {
     /// Fail if any directory is formatted already.
     #[default]

@@ -21,7 +21,7 @@ pub(super) const NON_ROUTABLE: &str = "0.0.0.0";
 /// A host and a port, parsed from `host:port`. Brackets around an IPv6 address are optional, and a
 /// leading scheme is skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct Address {
     /// The host.
     pub host: Host,

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 /// A version of `DescribeQuorum` (KIP-595, KIP-836, KIP-853).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_enums, reason = "the values that the protocol has")]
 pub enum DescribeVersion {
     /// Ids and offsets.
     V0,

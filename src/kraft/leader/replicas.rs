@@ -187,7 +187,7 @@ impl Replicas {
 
 /// The observer session timeout, in milliseconds: an observer expires this long after its last
 /// fetch.
-pub const OBSERVER_SESSION_MS: i64 = 300_000;
+const OBSERVER_SESSION_MS: i64 = 300_000;
 
 /// The maximum number of observers that a leader tracks.
 ///

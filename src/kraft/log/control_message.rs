@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 /// The leader of a new epoch, and the voters that elected it. Kafka: `LeaderChangeMessage`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "the fields of the record")]
 pub struct LeaderChangeMessage {
     /// Written as 0 by Kafka, and ignored.
     pub version: i16,
@@ -93,7 +93,7 @@ impl LeaderChangeMessage {
 
 /// The level of `kraft.version`. Kafka: `KRaftVersionRecord`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "the fields of the record")]
 pub struct KRaftVersionRecord {
     /// Written as 0 by Kafka, and ignored.
     pub version: i16,
@@ -125,7 +125,7 @@ impl KRaftVersionRecord {
 
 /// The start of a snapshot. Kafka: `SnapshotHeaderRecord`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "the fields of the record")]
 pub struct SnapshotHeaderRecord {
     /// Written as 0 by Kafka, and ignored.
     pub version: i16,
@@ -157,7 +157,7 @@ impl SnapshotHeaderRecord {
 
 /// The end of a snapshot. Kafka: `SnapshotFooterRecord`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "the fields of the record")]
 pub struct SnapshotFooterRecord {
     /// Written as 0 by Kafka, and ignored.
     pub version: i16,

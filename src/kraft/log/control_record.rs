@@ -95,7 +95,7 @@ pub enum ControlRecord {
 
 /// The node ids of a new epoch's leader and of the voters that elected it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "the fields of the record")]
 pub struct LeaderChange {
     /// The leader.
     pub leader_id: i32,
@@ -242,7 +242,7 @@ pub enum InvalidControlRecord {
 
 /// The first batch of a snapshot, with the state of the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "the fields of the record")]
 pub struct SnapshotHeader {
     /// The timestamp of the last log record that the snapshot contains.
     pub last_contained_log_timestamp: Timestamp,

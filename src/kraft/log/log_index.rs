@@ -7,7 +7,7 @@ use thiserror::Error;
 /// The result of validating a fetch offset and epoch against this log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(alias = "ValidOffsetAndEpoch")]
-#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_enums, reason = "a host must handle every variant")]
 pub enum LogPosition {
     /// Both logs have the same records up to the fetch offset.
     Valid,
@@ -20,7 +20,7 @@ pub enum LogPosition {
 /// A truncation would delete committed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("truncation to {offset} is below the high watermark {high_watermark}")]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "an error has only its rejected values")]
 pub struct BelowHighWatermark {
     /// The requested log end offset.
     pub offset: i64,

@@ -32,7 +32,7 @@ pub struct VotersRecord<'a> {
 
 /// A voter of a [`VotersRecord`], read or to be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "the fields of the record")]
 pub struct RecordVoter<E> {
     /// The voter's key.
     pub key: ReplicaKey,
@@ -46,7 +46,7 @@ pub struct RecordVoter<E> {
 
 /// An endpoint of a [`RecordVoter`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "the fields of the record")]
 pub struct RecordEndpoint<'a> {
     /// The listener's name.
     pub name: &'a str,

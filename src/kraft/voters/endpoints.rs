@@ -12,7 +12,7 @@ use thiserror::Error;
 
 /// The address of a listener.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct Endpoint {
     /// The listener's name.
     pub listener: ListenerName,
@@ -218,7 +218,7 @@ impl ListenerName {
 /// A listener has no name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("a listener's name is blank")]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "an error has only its rejected values")]
 pub struct BlankListenerName;
 
 impl fmt::Debug for ListenerName {

@@ -15,7 +15,7 @@ use uuid::Uuid;
 /// Equality and ordering use both ids. [`matches`](Self::matches) checks whether a replica *is* the
 /// one that a voter set or a vote names; it is not symmetric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct ReplicaKey {
     /// The node id. A real node's id is at least 0; -1 means no replica, and lower ids stand for
     /// bootstrap servers.

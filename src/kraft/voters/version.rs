@@ -72,7 +72,7 @@ impl fmt::Display for KRaftVersion {
 /// There is no such level of `kraft.version`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("kraft.version {level} is not known")]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "an error has only its rejected values")]
 pub struct UnknownKRaftVersion {
     /// The feature level.
     pub level: i16,
@@ -130,7 +130,7 @@ impl fmt::Display for SupportedVersions {
 /// The levels are not a valid range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("from {min} to {max} is no range of versions")]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "an error has only its rejected values")]
 pub struct InvalidVersionRange {
     /// The lowest level.
     pub min: i16,

@@ -13,7 +13,7 @@ use thiserror::Error;
 
 /// An entry of a voter set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct VoterNode {
     /// The voter's key.
     pub key: ReplicaKey,
