@@ -36,12 +36,12 @@ def run(*command, directory=None):
         raise Missing(f"{' '.join(command[:3])} failed: " + " | ".join(finished.stdout.splitlines()[-5:]))
 
 
-def build(example, features="wire"):
+def build(example, features=None):
     """Builds an example of the project and returns the path of the program; or finds it in $BUILT_EXAMPLES."""
     if directory := os.environ.get("BUILT_EXAMPLES"):
         return Path(directory, example)
-    # As a package, it does without the dependencies of the other examples.
-    is_package = example in ("check", "diskless")
+    is_package = example in ("broker", "check", "controller", "diskless")
+    features = features or ("" if is_package else "wire")
     option, name = ("--package", f"kafka-coordination-{example}") if is_package else ("--example", example)
     command = ["cargo", "build", "--locked", "--release", option, name, "--features", features, "--message-format=json"]
     if example == "test_broker":

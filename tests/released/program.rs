@@ -14,6 +14,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// These tests belong to the package in `crates/hosts`.
 pub(crate) const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
+const PACKAGE: &str = "kafka-coordination";
+
 /// How many copies were made.
 static COPIES: AtomicU32 = AtomicU32::new(0);
 
@@ -53,17 +55,15 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// The path of an example. Cargo has built it if it runs all tests; otherwise it does now.
+/// The path of a program, which Cargo builds first.
 fn example(name: &str) -> PathBuf {
-    static EXAMPLES: LazyLock<PathBuf> = LazyLock::new(|| {
+    static PROFILE: LazyLock<PathBuf> = LazyLock::new(|| {
         let test = std::env::current_exe().unwrap();
         let profile = test.ancestors().nth(2).unwrap();
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args(["build", "--locked", "--quiet", "--workspace", "--all-features"]);
-        cargo.args(
-            ["broker", "controller", "diskless", "exactly_once"]
-                .map(|it| format!("--example={it}")),
-        );
+        cargo.args(["broker", "controller", "diskless"].map(|it| format!("--bin={PACKAGE}-{it}")));
+        cargo.arg("--example=exactly_once");
         // Cargo sets these for a test, and the build script of `ring` watches them. This build and
         // the next one would each compile `ring` again, and all that depends on it.
         let is_of_package =
@@ -77,9 +77,12 @@ fn example(name: &str) -> PathBuf {
             cargo.arg("--release");
         }
         assert!(cargo.status().unwrap().success());
-        profile.join("examples")
+        profile.into()
     });
-    EXAMPLES.join(name)
+    match name {
+        "exactly_once" => PROFILE.join("examples").join(name),
+        _ => PROFILE.join(format!("{PACKAGE}-{name}")),
+    }
 }
 
 /// What an example prints when it is run with these arguments and ends by itself.

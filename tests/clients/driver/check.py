@@ -237,7 +237,7 @@ def as_shell_commands(commands: Mapping[str, Callable[[], object]]) -> Iterator[
 
 
 def passes(report: Report, subject: Subject, launcher: Launcher) -> None:
-    path = str(build("check", features=""))
+    path = str(build("check"))
     listed = subprocess.run([path, "--list", *subject.options], stdout=subprocess.PIPE, text=True, check=True)
     selected = [line.split()[0] for line in listed.stdout.splitlines()]
     outcomes: dict[str, list[tuple[str, str]]] = defaultdict(list)
