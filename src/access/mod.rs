@@ -60,7 +60,7 @@
 //! use kafka_coordination::metadata::ClusterImage;
 //! use kafka_coordination::wire::bytes::Bytes;
 //! use kafka_coordination::wire::decode_request;
-//! use kafka_coordination::wire::dispatch::{Context, Exchange};
+//! use kafka_coordination::wire::dispatch::{Context, RequestOrder};
 //! use kafka_coordination::wire::kafka_protocol::messages::ResponseKind;
 //!
 //! let mut authorizer = Authorizer::new(AuthorizerConfig::default())?;
@@ -74,7 +74,9 @@
 //! let hook = authorizer.client("User:alice", address)?.hook();
 //! let context = Context::new(&header, address, &image, 50, 50).with_authorizer(&hook);
 //!
-//! let mut exchange = Exchange::new(request, &context).map_err(|_| "another API")?;
+//! let mut order = RequestOrder::new(7);
+//! let connection = order.accept();
+//! let mut exchange = connection.begin(request, &context, || &mut order).or(Err("another API"))?;
 //! assert!(exchange.next_call().is_none());
 //! let ResponseKind::Heartbeat(response) = exchange.into_response(&context) else { panic!() };
 //! assert_eq!(response.error_code, ErrorCode::GroupAuthorizationFailed.code());

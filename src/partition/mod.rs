@@ -13,13 +13,10 @@
 //! - A follower's fetch offset counts as an acknowledgement only after its log was checked for
 //!   divergence by leader epoch (KIP-101, KIP-279).
 //!
-//! # What a host calls
+//! # What `Replication` calls
 //!
-//! `broker::Replication` makes these calls for a host whose logs are `broker::PartitionLog`s. Only it
-//! has three repairs of Kafka's defects. Without it, a follower with an empty log can skip records
-//! after an unclean election, and lose them when it is elected. A follower can keep the producer
-//! state of diverged records. And a replica of a compacted topic that was away can serve deleted
-//! keys and aborted records.
+//! **A host uses `broker::Replication`**, which makes these calls. A [`ReplicaManager`] alone is not
+//! supported, and can lose records: it lacks the repairs that need the logs.
 //!
 //! | event | methods of [`ReplicaManager`] |
 //! | --- | --- |

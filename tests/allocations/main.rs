@@ -32,6 +32,8 @@ mod producer;
 #[path = "../support/random.rs"]
 mod random;
 mod replica;
+#[cfg(feature = "wire")]
+mod request_order;
 #[cfg(feature = "share")]
 mod share_group;
 #[cfg(feature = "share")]

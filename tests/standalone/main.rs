@@ -40,6 +40,7 @@ mod host_refusals;
 #[path = "../support/idempotent_producer.rs"]
 mod idempotent_producer;
 mod import;
+mod late_requests;
 mod limits;
 mod logins;
 mod lookups;

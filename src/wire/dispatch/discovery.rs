@@ -117,7 +117,7 @@ const SHARE_VERSION: i16 = 6;
 /// For each authorized key, `leader` is called with a partition of an internal topic, and returns
 /// the id, host and port of its leader, or `COORDINATOR_NOT_AVAILABLE` if no leader is alive. If
 /// the topic does not exist, `leader` should start its creation.
-#[allow(clippy::needless_pass_by_value, reason = "consistent with `Exchange::new`")]
+#[allow(clippy::needless_pass_by_value, reason = "consistent with `ConnectionOrder::begin`")]
 pub fn find_coordinator<'a>(
     request: FindCoordinatorRequest,
     context: &Context<'_>,

@@ -19,7 +19,7 @@ use crate::wire::streams::{
 };
 
 impl Exchange<StreamsResponse> {
-    /// Like [`new`](Exchange::new), for a request of [streams groups](crate::wire::streams). All
+    /// Authorizes a request of [streams groups](crate::wire::streams), and splits it into calls. All
     /// its calls are [`Call::Group`](super::Call::Group).
     pub fn streams(request: StreamsRequest, context: &Context<'_>) -> Self {
         if let Err(code) = authorize(&request, context) {

@@ -1,9 +1,12 @@
-//! The host of "When a leader moves" in `docs/broker-layer.md`: three brokers on one storage, which
-//! drive `shards.rs`, `writes.rs` and `late_requests.rs` of `examples/broker_layer`.
+//! The layer under a host whose leaders move: three brokers on one storage, which drive `shards.rs`
+//! and `writes.rs` of `examples/broker_layer`.
+//!
+//! **Do not copy this host.** "When a leader moves" in `docs/broker-layer.md` lists faults by which it
+//! loses records, and which these runs do not inject.
 //!
 //! | file | job |
 //! | --- | --- |
-//! | `logs.rs`, `host.rs`, `server.rs` | They are the host, and the guide quotes them. |
+//! | `logs.rs`, `host.rs`, `server.rs`, `late_requests.rs` | They are the host. |
 //! | `storage.rs`, `assignment.rs`, `network.rs` | They are what the brokers share. The storage accepts late writes. |
 //! | `world.rs` | It moves partitions, and starts, kills and suspends brokers. |
 //! | `clients.rs`, `requests.rs` | They copy records in transactions of version 1 or 2, and check each response. |
@@ -16,6 +19,7 @@ mod assignment;
 mod clients;
 mod fenced;
 mod host;
+mod late_requests;
 mod logs;
 mod network;
 mod requests;
@@ -28,7 +32,7 @@ use crate::events::without_host_mistakes;
 use crate::seed::{exact_seeds, seeds};
 use std::panic;
 
-/// What a run leaves out of the guide's steps.
+/// What a run leaves out of the host's precautions.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Mistake {
     /// The storage returns a write whose sync has failed, and which a power failure takes.
@@ -39,31 +43,31 @@ enum Mistake {
     StorageByName,
     /// The owners of a deleted topic keep their claims.
     DeletesWithoutClaim,
-    /// Step 1: any claim replaces one with the same version.
+    /// Any claim replaces one with the same version.
     ClaimWithoutStart,
-    /// Step 1: a former owner's write reaches the file of its successor.
+    /// A former owner's write reaches the file of its successor.
     NoFence,
-    /// Step 2: a load reads what older epochs have added since their successors' takeovers.
+    /// A load reads what older epochs have added since their successors' takeovers.
     LoadsLateWrites,
-    /// Step 3: each broker counts its own epochs.
+    /// Each broker counts its own epochs.
     EpochOfOneBroker,
-    /// Step 3: two loads get the same producer ids.
+    /// Two loads get the same producer ids.
     SharedProducerIds,
-    /// Step 3: a shard gets only 1,000 producer ids.
+    /// A shard gets only 1,000 producer ids.
     FewProducerIds,
-    /// Step 4.
+    /// The owner does not check its claim after a write.
     NoCheckAfterWrite,
-    /// Step 5.
+    /// The owner does not check its claim before a call or a read.
     NoCheckBeforeCall,
-    /// Step 5, only for a `Produce`.
+    /// The same, only for a `Produce`.
     NoCheckBeforeProduce,
-    /// Step 5: a request takes effect after its sender has closed the connection.
+    /// A request takes effect after its sender has closed the connection.
     ServesClosedConnections,
-    /// Step 6.
+    /// A former owner drops its shards without resigning and polling them.
     DropsShards,
-    /// Step 6: a request goes on in a log that was loaded after it began.
+    /// A request goes on in a log that was loaded after it began.
     UsesLaterLog,
-    /// Step 7: a topic counts as deleted if the assignment that the broker has applied lacks it.
+    /// A topic counts as deleted if the assignment that the broker has applied lacks it.
     DeletedByOldAssignment,
     /// Compaction removes a marker without waiting for the delete retention.
     NoDeleteRetention,

@@ -3,16 +3,16 @@
 use super::Mistake;
 use super::assignment::Assignment;
 use super::host::{Broker, Marker};
+use super::late_requests::is_dropped_after_close;
 use super::logs::Log;
 use super::network::{Request, Socket, receive};
 use super::world::{SHARDS, Task, World, poll_tasks};
-use crate::late_requests::is_dropped_after_close;
 use kafka_coordination::broker::{Shard, TransactionShard};
 use kafka_coordination::fetch::{CacheConfig, FetchCache};
 use kafka_coordination::transaction::{MarkId, MarkOutcome};
 use kafka_coordination::wire::dispatch::{
     AdmissionCall, Call, Context, Exchange, FetchExchange, FetchSessions, ProduceOrder,
-    ProduceOutcome, Reply,
+    ProduceOutcome, Reply, RequestOrder,
 };
 use kafka_coordination::wire::kafka_protocol::messages::{
     ApiKey, FetchRequest, FetchResponse, ProduceRequest, RequestHeader, RequestKind, ResponseKind,
@@ -79,7 +79,13 @@ impl Server {
             RequestKind::ListOffsets(it) => {
                 self.exchange(Exchange::list_offsets(it, context), context, origin).await.into()
             }
-            it => self.exchange(Exchange::new(it, context).unwrap(), context, origin).await,
+            it => {
+                // No `RequestOrder` sees a retry on another broker, so this host checks the close. With
+                // an order for each request, only that check protects it.
+                let mut order = RequestOrder::new(0);
+                let exchange = order.accept().begin(it, context, || &mut order).unwrap();
+                self.exchange(exchange, context, origin).await
+            }
         };
         socket.respond(response);
     }

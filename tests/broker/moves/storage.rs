@@ -1,8 +1,8 @@
 //! The storage that all brokers share. It has a file for each epoch of a partition, and rejects no write.
-//! As the guide requires, a read returns only whole writes that are durable.
+//! A read returns only whole writes that are durable.
 //!
 //! A broker can be suspended or killed before each operation, and while a write is on its way. Most
-//! mistakes are planted here, so that the host has only the code that the guide shows.
+//! mistakes are planted here.
 
 use super::Mistake;
 use super::world::{BROKERS, World, broker_of};

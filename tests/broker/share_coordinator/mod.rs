@@ -251,14 +251,17 @@ fn a_share_state_request_is_authorized_and_split_by_shard() {
     use kafka_coordination::broker::ShareStateResponse;
     use kafka_coordination::partition_of;
     use kafka_coordination::wire::dispatch::{
-        Call, Context, Exchange, Operation, Resource, SHARE_APIS,
+        Call, Context, Exchange, Operation, RequestOrder, Resource, SHARE_APIS,
     };
     use kafka_protocol::messages::RequestHeader;
 
     let (header, image) = (RequestHeader::default(), host(|_| {}).image);
     let without_shards = Context::new(&header, [10, 0, 0, 1].into(), &image, 1, 1);
     let context = without_shards.with_share_partitions(3);
-    let exchange = |context| Exchange::new((&request(Delete, 0..6, [])).into(), &context);
+    let exchange = |context| {
+        let mut order = RequestOrder::new(0);
+        order.accept().begin((&request(Delete, 0..6, [])).into(), &context, || &mut order)
+    };
     let results = |exchange: Exchange| {
         let response = ShareStateResponse::try_from(exchange.into_response(&context)).unwrap();
         response.partitions.into_iter().map(|it| it.1.unwrap_err().code()).collect::<Vec<_>>()

@@ -12,7 +12,7 @@ use kafka_coordination::broker::{
     ShareStateRequest, ShareStateResponse,
 };
 use kafka_coordination::metadata::PartitionRegistration;
-use kafka_coordination::wire::dispatch::{Call, CallId, Exchange, Reply};
+use kafka_coordination::wire::dispatch::{Call, CallId, Exchange, Reply, RequestOrder};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, TopicIdPartition, partition_of};
 use kafka_protocol::messages::{ApiKey, RequestKind};
 use std::collections::{BTreeMap, VecDeque};
@@ -69,7 +69,9 @@ impl Broker {
                 }
             }
         }
-        let exchange = Exchange::new(request, &origin.context(&self.loader)).unwrap();
+        // No request of a share coordinator counts as late.
+        let (mut order, context) = (RequestOrder::new(0), origin.context(&self.loader));
+        let exchange = order.accept().begin(request, &context, || &mut order).unwrap();
         let id = RequestId(cx.unique_id());
         self.share_state.exchanges.insert(id, (origin, exchange));
         self.run_exchange(id, cx);

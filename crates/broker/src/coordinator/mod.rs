@@ -262,6 +262,8 @@ impl Coordinators {
         requester: Requester<'_>,
     ) {
         while !exchange.is_complete() {
+            // A write can hang for minutes. So each marker is taken only when it starts, and is then
+            // refused if its retry has overtaken it.
             let calls = std::iter::from_fn(|| exchange.next_call());
             let started: Vec<_> =
                 calls.map(|(id, it)| (id, self.start(it, priority, requester))).collect();

@@ -13,7 +13,7 @@ use kafka_coordination::broker::{
     ShareStateResponse, ShareStateResult,
 };
 use kafka_coordination::metadata::CoordinatorType;
-use kafka_coordination::wire::dispatch::{Call, Context, Exchange};
+use kafka_coordination::wire::dispatch::{Call, Context, RequestOrder};
 use kafka_coordination::{Clock, ErrorCode};
 use kafka_protocol::messages::RequestHeader;
 use std::net::Ipv4Addr;
@@ -118,8 +118,10 @@ async fn call_locally(
     let header = RequestHeader::default();
     let context = Context::new(&header, Ipv4Addr::LOCALHOST.into(), topics.image(), 0, 0)
         .with_share_partitions(topics.coordinator_partition_count(CoordinatorType::Share));
-    let mut exchange =
-        Exchange::new(request.into(), &context).or(Err(ErrorCode::UnknownServerError))?;
+    // It has no connection, and no request of a share coordinator counts as late.
+    let mut order = RequestOrder::new(0);
+    let exchange = order.accept().begin(request.into(), &context, || &mut order);
+    let mut exchange = exchange.or(Err(ErrorCode::UnknownServerError))?;
     let is_cleanup = request.operation == ShareStateOperation::Delete;
     let priority = if is_cleanup { Priority::Cleanup } else { Priority::Normal };
     let mut started = Vec::new();

@@ -27,16 +27,18 @@ pub(crate) mod tls;
 use crate::console::RateLimitedWarning;
 use crate::log::DISK_PERMITS;
 use crate::memory::Limits;
+use crate::random::SystemRandom;
 pub(crate) use bound_socket::BoundSocket;
 use bytes::{Buf, Bytes};
 pub(crate) use credentials::Credentials;
 use frame::{IncomingFrame, MAX_REQUEST_BYTES};
+use kafka_coordination::wire::dispatch::RequestOrder;
 pub(crate) use listeners::{Connector, Listener, Listeners, address, protocol_name};
 use memory_pool::{MemoryPool, Reservation};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 pub(crate) use stream::Stream;
 use tokio::io::AsyncWriteExt;
@@ -80,6 +82,8 @@ pub(crate) struct Network {
     pub(crate) queries: Arc<MemoryPool>,
     pub(crate) log_queries: Arc<MemoryPool>,
     pub(crate) coordinator_queries: Arc<MemoryPool>,
+    /// Recognises the first copy of a request that arrives after its retry, on any listener.
+    pub(crate) request_order: Mutex<RequestOrder>,
 }
 
 /// One request or response in flight.
@@ -104,6 +108,7 @@ impl Network {
             queries: MemoryPool::new(QUERY_PERMIT, 0),
             log_queries: MemoryPool::new(QUERY_PERMIT, 0),
             coordinator_queries: MemoryPool::new(QUERY_PERMIT, 0),
+            request_order: Mutex::new(RequestOrder::new(SystemRandom::new().next_u64())),
         }
     }
 

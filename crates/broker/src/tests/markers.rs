@@ -7,11 +7,18 @@ use super::error_codes::{
 use super::transactional::TransactionalProducer;
 use super::transactions::{fetch_committed, read_committed_summary};
 use super::{Checks, TestBroker};
+use crate::args::Args;
+use crate::self_test::error_codes::NOT_LEADER_OR_FOLLOWER;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
 use kafka_protocol::messages::{DescribeProducersRequest, WriteTxnMarkersRequest};
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
 
 /// A producer's id, epoch, last sequence, coordinator epoch and current transaction start offset.
 type ProducerDescription = (i64, i32, i32, i32, i64);
@@ -53,6 +60,50 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
         "a duplicate partition gets one result",
     );
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_marker_behind_a_write_that_hangs_does_not_abort_the_next_transaction() {
+    let (test_broker, _server) = TestBroker::start(Args::default()).await.unwrap();
+    let mut given_up = Client::connect(test_broker.address).await.unwrap();
+    let mut client = Client::connect(test_broker.address).await.unwrap();
+    let first = client.create("first", 1).await.unwrap();
+    let stalled = client.create("stalled", 1).await.unwrap();
+    let topic = client.create("orders", 1).await.unwrap();
+    let mut producer = TransactionalProducer::init(test_broker.address, "t", 60_000).await.unwrap();
+    let (id, other_id) = (producer.id, producer.id + 1);
+    producer.write(&topic, 0).await.unwrap();
+
+    let (broker, (release, released)) = (Arc::clone(&test_broker.broker), mpsc::channel::<()>());
+    let (locked, is_locked) = oneshot::channel();
+    thread::spawn(move || {
+        let topics = broker.topics();
+        let _log = topics.partition("stalled", 0).unwrap().log();
+        locked.send(()).unwrap();
+        released.recv()
+    });
+    is_locked.await.unwrap();
+    let markers = [(&first, other_id), (&stalled, other_id), (&topic, id)];
+    let markers = markers.map(|(topic, id)| marker(topic, id, 0, 0));
+    let request = WriteTxnMarkersRequest::default().with_markers(markers.into());
+    let response = tokio::spawn(async move { given_up.call(1, &request).await.unwrap() });
+    let has_begun = async {
+        while describe_producers(&mut client, &first).await.unwrap().is_empty() {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), has_begun).await.unwrap();
+
+    assert_eq!(write_marker(&mut client, marker(&topic, id, 0, 0)).await.unwrap(), [0]);
+    producer.write(&topic, 0).await.unwrap();
+    let ongoing = describe_producers(&mut client, &topic).await.unwrap();
+    assert!(matches!(ongoing[..], [(.., start)] if start > 0), "{ongoing:?}");
+    drop(release);
+
+    let response = response.await.unwrap();
+    assert_eq!(describe_producers(&mut client, &topic).await.unwrap(), ongoing);
+    let result = response.markers.iter().find(|it| *it.producer_id == id).unwrap();
+    assert_eq!(result.topics[0].partitions[0].error_code, NOT_LEADER_OR_FOLLOWER);
 }
 
 /// An abort marker for partition 0.

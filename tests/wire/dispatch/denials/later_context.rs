@@ -4,7 +4,7 @@ use super::host;
 use crate::dispatch::host::{Host, PARTITIONS};
 use crate::dispatch::requests::str_bytes;
 use crate::events::events;
-use kafka_coordination::wire::dispatch::{Context, Exchange};
+use kafka_coordination::wire::dispatch::Context;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ListGroupsRequest, ListTransactionsRequest, OffsetFetchRequest,
@@ -21,7 +21,7 @@ fn serve(host: &mut Host, version: i16, request: RequestKind, has: [bool; 2]) ->
         has.map(|has| if has { open.with_authorizer(&|_, _| true) } else { open });
     let mut response = String::new();
     let events = events(|| {
-        let exchange = Exchange::new(request, &first).unwrap();
+        let exchange = crate::dispatch::begin(request, &first).unwrap();
         response = format!("{:?}", super::complete(host, exchange, &second));
     });
     (response, events.iter().filter(|it| it.starts_with("ERROR")).count())

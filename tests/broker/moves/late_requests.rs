@@ -1,5 +1,4 @@
-//! The requests that must have no effect once their connection is closed. It uses no other file of
-//! the example.
+//! The requests that must have no effect once their connection is closed.
 //!
 //! A sender that gives a request up closes its connection, repeats the request, and goes on. Below
 //! `transaction.version` 2, the first copy could then change the producer's next transaction. With any
@@ -20,6 +19,6 @@ const DROPPED_AFTER_CLOSE: [ApiKey; 9] = [
     ApiKey::DeleteGroups,
 ];
 
-pub(crate) fn is_dropped_after_close(header: &RequestHeader) -> bool {
+pub(super) fn is_dropped_after_close(header: &RequestHeader) -> bool {
     DROPPED_AFTER_CLOSE.iter().any(|&api| api as i16 == header.request_api_key)
 }
