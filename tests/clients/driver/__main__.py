@@ -25,6 +25,7 @@ import hosts
 import in_process
 import killed
 import large_batches
+import late_requests
 import limits
 import linked
 import operator_tools
@@ -238,6 +239,7 @@ def in_memory(run_scenario, commands, record, program):
         run_scenario("static-members", static_members.restarts, flags=SHORT_INTERVALS, by_default=is_example)
     if is_example:
         addresses.run_scenarios(run_scenario, kinds, program)
+        late_requests.run_scenarios(run_scenario, commands, program)
 
 
 def at_limits(run_scenario: Callable[..., None]) -> None:

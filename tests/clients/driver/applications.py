@@ -7,6 +7,8 @@ or `failed NUMBER REASON`. Its consumer prints `read NUMBER` and `error REASON`.
                                                  the key is the number modulo KEYS
     subscribe TOPIC                              consumes from now on, in a group that is named like the topic
     purge                                        gives up the records that are not in flight; confluent-kafka only
+    commit TOPIC PARTITIONS COUNT                commits the offsets 1 to COUNT of all partitions side by side, without
+                                                 joining that group, and reports each error; kafka-go only
 """
 
 import time
@@ -118,6 +120,9 @@ class Application:
     def subscribe(self) -> None:
         self._command(self._processes[0], "subscribe", self.topic)
         self.is_subscribed = True
+
+    def commit(self, partitions: int, count: int) -> None:
+        self._command(self._processes[0], "commit", self.topic, partitions, count)
 
     def purge(self) -> None:
         self._command(self._processes[0], "purge")

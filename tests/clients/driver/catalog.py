@@ -13,6 +13,7 @@ import hosts
 import in_process
 import killed
 import large_batches
+import late_requests
 import limits
 import linked
 import operator_tools
@@ -65,6 +66,9 @@ DESCRIPTIONS: Descriptions = {
     "transactions": exactly_once.transactions,
     "host-memory": hosts.exactly_once,
     "host-objects": "See `host-memory`.",
+    "late-copies": late_requests.copies,
+    "late-commits": late_requests.commits_without_fault,
+    "late-pool": late_requests.pool,
     "linked": linked.run_scenarios,
     "host-stored-groups": stored_groups.kills,
     "host-broker-layer": broker_layer.copies,

@@ -13,6 +13,7 @@ from hosts import PRODUCE, frame
 
 FETCH, METADATA, OFFSET_COMMIT, API_VERSIONS, CREATE_TOPICS, INIT_PRODUCER_ID = 1, 3, 8, 18, 19, 22
 LIST_OFFSETS, FIND_COORDINATOR, DELETE_TOPICS, INCREMENTAL_ALTER_CONFIGS = 2, 10, 20, 44
+OFFSET_FETCH = 9
 TOPIC_RESOURCE, EARLIEST = 2, -2
 OFFSET_OUT_OF_RANGE, TOPIC_ALREADY_EXISTS = 1, 36
 CODECS = "none", "gzip", "snappy", "lz4", "zstd"
@@ -142,6 +143,12 @@ def try_commit(address: str, group: str, topic: str, offset: int, leader_epoch: 
     """Commits an offset of partition 0, for a group without members. Returns the error code."""
     body = _string(group) + pack(">ihi", -1, 0, 1) + _string(topic) + pack(">iiqi", 1, 0, offset, leader_epoch)
     return unpack_from(">h", _call(address, OFFSET_COMMIT, 6, body + _string(metadata)), 16 + len(_string(topic)))[0]
+
+
+def committed_offset(address: str, group: str, topic: str, partition: int = 0) -> int:
+    """It is -1 without an offset, and after an error."""
+    body = _string(group) + pack(">i", 1) + _string(topic) + pack(">ii", 1, partition)
+    return unpack_from(">q", _call(address, OFFSET_FETCH, 1, body), 12 + len(_string(topic)))[0]
 
 
 def has_coordinator(address: str, group: str) -> bool:

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/segmentio/kafka-go"
@@ -35,6 +36,28 @@ func (client kafkaGo) send(topic string, records []record) {
 			reportDelivery(it.value, err)
 		}
 	}
+}
+
+// commit uses a `kafka.Client`, which takes any idle connection of its pool for a request, and retries nothing.
+func (client kafkaGo) commit(topic string, partitions, count int) {
+	pooled := &kafka.Client{Addr: kafka.TCP(client.broker)}
+	var committers sync.WaitGroup
+	for partition := range partitions {
+		committers.Go(func() {
+			for offset := 1; offset <= count; offset++ {
+				offsets := map[string][]kafka.OffsetCommit{topic: {{Partition: partition, Offset: int64(offset)}}}
+				request := &kafka.OffsetCommitRequest{GroupID: topic, GenerationID: -1, Topics: offsets}
+				response, err := pooled.OffsetCommit(context.Background(), request)
+				if err == nil {
+					err = response.Topics[topic][0].Error
+				}
+				if err != nil {
+					reportError(err)
+				}
+			}
+		})
+	}
+	committers.Wait()
 }
 
 func (client kafkaGo) consume(topic string) {

@@ -87,6 +87,8 @@ func main() {
 			client.send(words[1], numbered(number(2), number(3), number(4), number(5)))
 		case "subscribe":
 			go client.consume(words[1])
+		case "commit":
+			client.(kafkaGo).commit(words[1], number(2), number(3))
 		default:
 			log.Fatalf("unknown command %v", words)
 		}
