@@ -110,7 +110,7 @@ use topics::{TopicIdMap, Topics};
 /// | any | `FETCH_SESSION_ID_NOT_FOUND` | [`Failed`](ResponseVerdict::Failed) | (0, 0) |
 /// | any | another error | [`Failed`](ResponseVerdict::Failed) | (i, 0) |
 /// | full | throttled, no partitions (KIP-219) | [`Throttled`](ResponseVerdict::Throttled) | (0, 0) |
-/// | full | not exactly the session's partitions, or unknown ids | [`Invalid`](ResponseVerdict::Invalid) | (0, 0), see [`LeakedSession`] |
+/// | full | not exactly the session's partitions, or unknown ids | [`Invalid`](ResponseVerdict::Invalid) | (the response's session id, 0), see [`LeakedSession`] |
 /// | full | session id 0 | [`Sessionless`](ResponseVerdict::Sessionless) | (0, 0) |
 /// | full | session id s | [`Opened`](ResponseVerdict::Opened) | (s, 1) |
 /// | incremental | extra partitions or unknown ids | [`Invalid`](ResponseVerdict::Invalid) | (i, 0) |
@@ -194,7 +194,8 @@ impl FetcherSession {
         }
     }
 
-    /// Sets how to handle a new session whose first response does not match the request.
+    /// Sets how to handle a new session whose first response does not match the request. By
+    /// default it is closed.
     #[must_use]
     pub fn with_leaked_session(mut self, leaked_session: LeakedSession) -> Self {
         self.leaked_session = leaked_session;

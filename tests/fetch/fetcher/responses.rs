@@ -77,8 +77,7 @@ fn a_mismatched_response_is_reported_with_its_differences() {
             panic!("{verdict:?}")
         };
         assert!(!verdict.is_processable());
-        let next = if is_incremental { metadata(5, 0) } else { FetchMetadata::INITIAL };
-        assert_eq!(session.next_metadata(), next);
+        assert_eq!(session.next_metadata(), metadata(5, 0));
         (missing_partitions, extra_partitions, extra_topic_ids)
     };
     let by_name = ResponseHead { version: 12, ..HEADER };
@@ -92,16 +91,20 @@ fn a_mismatched_response_is_reported_with_its_differences() {
 }
 
 #[test]
-fn a_session_opened_by_a_mismatched_response_is_closed_if_configured() {
-    for (leaked_session, next) in
-        [(LeakedSession::Leave, FetchMetadata::INITIAL), (LeakedSession::Close, metadata(5, 0))]
-    {
-        let (session, _) = session_with_request_in_flight(false);
-        let mut session = session.with_leaked_session(leaked_session);
-        let verdict = handle_with_header(&mut session, HEADER, &[]);
-        assert!(matches!(verdict, ResponseVerdict::Invalid(_)), "{verdict:?}");
-        assert_eq!(session.next_metadata(), next);
-    }
+fn a_session_opened_by_a_mismatched_response_is_closed() {
+    let (mut session, _) = session_with_request_in_flight(false);
+    let verdict = handle_with_header(&mut session, HEADER, &[]);
+    assert!(matches!(verdict, ResponseVerdict::Invalid(_)), "{verdict:?}");
+    assert_eq!(session.next_metadata(), metadata(5, 0));
+}
+
+#[test]
+fn a_session_opened_by_a_mismatched_response_is_left_open_if_configured() {
+    let (session, _) = session_with_request_in_flight(false);
+    let mut session = session.with_leaked_session(LeakedSession::Leave);
+    let verdict = handle_with_header(&mut session, HEADER, &[]);
+    assert!(matches!(verdict, ResponseVerdict::Invalid(_)), "{verdict:?}");
+    assert_eq!(session.next_metadata(), FetchMetadata::INITIAL);
 }
 
 #[test]
