@@ -4,7 +4,7 @@ use crate::allocations;
 use kafka_coordination::broker::{LogValidator, PartitionLog};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 use kafka_coordination::producer::{BatchHeader, encode_records};
-use kafka_coordination::wire::dispatch::{Call, Context, ProduceExchange, ProduceOutcome};
+use kafka_coordination::wire::dispatch::{Call, Context, ProduceOrder, ProduceOutcome};
 use kafka_coordination::{Timestamp, TopicId, TopicPartition};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, RequestHeader, TopicName};
@@ -39,8 +39,12 @@ fn produce(version: i16, topics: u128, partitions: i32) -> u64 {
     image.apply(&delta).unwrap();
     let header = RequestHeader::default().with_request_api_version(version);
     let context = Context::new(&header, [10, 0, 0, 1].into(), &image, 1, 1);
+    // A connection allocates at its first request.
+    let mut order = ProduceOrder::default();
+    let mut first = order.begin(ProduceRequest::default(), &context, NOW);
+    order.end(&mut first, NOW);
     let count = allocations(|| {
-        let mut exchange = ProduceExchange::new(request, &context);
+        let mut exchange = order.begin(request, &context, NOW);
         while let Some((id, Call::Append(call))) = exchange.next_call() {
             let log = logs.get_mut(call.partition()).unwrap();
             let mut append = call.validate(&LogValidator::default(), NOW, &mut |_, _| None);
@@ -49,6 +53,7 @@ fn produce(version: i16, topics: u128, partitions: i32) -> u64 {
             exchange.complete(id, append.finish(log));
         }
         assert!(exchange.is_complete());
+        order.end(&mut exchange, NOW);
         assert!(matches!(exchange.into_response(&context, 0), ProduceOutcome::Respond(_)));
     });
     assert!(logs.values().all(|log| log.end_offset() == 10));

@@ -14,7 +14,8 @@ use kafka_coordination::group::{GroupConfig, GroupEnv, GroupOutput, GroupRespons
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 use kafka_coordination::producer::{ProducerConfig, RecordBatch};
 use kafka_coordination::wire::dispatch::{
-    Call, CallId, CommitCall, Context, PreparedAppend, ProduceExchange, ProduceOutcome, Reply,
+    Call, CallId, CommitCall, Context, PreparedAppend, ProduceExchange, ProduceOrder,
+    ProduceOutcome, Reply,
 };
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, TopicId, TopicPartition};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -74,7 +75,8 @@ impl Produce {
         let topics = vec![topic.with_partition_data(vec![data])];
         let request = ProduceRequest::default().with_acks(acks).with_topic_data(topics);
         let request = request.with_transactional_id(Some(TransactionalId("id".into())));
-        let mut exchange = with_context(12, |context| ProduceExchange::new(request, &context));
+        let mut exchange =
+            with_context(12, |context| ProduceOrder::default().begin(request, &context, NOW));
         let Some((append_id, Call::Append(call))) = exchange.next_call() else { panic!() };
         let append = call.validate(&LogValidator::default(), NOW, &mut |_, _| None);
         (Self { exchange, append_id, commit: None }, append)

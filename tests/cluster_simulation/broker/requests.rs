@@ -13,7 +13,7 @@ use kafka_coordination::broker::{AdmissionOutcome, LogValidator};
 use kafka_coordination::metadata::MetadataLoader;
 use kafka_coordination::wire::dispatch::{
     self, AdmissionCall, AppendCall, Call, CallId, Exchange, ListOffsetsCall, ProduceExchange,
-    ProduceOutcome,
+    ProduceOrder, ProduceOutcome,
 };
 use kafka_coordination::wire::{Preamble, decode_request, encode_response};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, TopicIdPartition};
@@ -79,7 +79,7 @@ impl Broker {
                 let context = origin.context(&self.loader);
                 let exchange = match connection.map(|it| self.connections.get_mut(it)) {
                     Some(connection) => connection.order.begin(request, &context, cx.time()),
-                    None => ProduceExchange::new(request, &context),
+                    None => ProduceOrder::default().begin(request, &context, cx.time()),
                 };
                 let id = RequestId(cx.unique_id());
                 self.produces.exchanges.insert(id, (origin, connection, exchange));

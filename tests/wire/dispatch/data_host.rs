@@ -7,7 +7,7 @@ use kafka_coordination::broker::{LogValidator, PartitionLog};
 use kafka_coordination::producer::{BatchHeader, encode_records};
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::wire::dispatch::{
-    AppendCall, Call, ProduceExchange, ProduceOutcome, Reply,
+    AppendCall, Call, ProduceExchange, ProduceOrder, ProduceOutcome, Reply,
 };
 use kafka_coordination::{ErrorCode, Timestamp, TopicPartition};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -50,7 +50,9 @@ impl DataHost {
     }
 
     pub(super) fn begin(&self, version: i16, request: ProduceRequest) -> ProduceExchange {
-        self.coordinators.with_context(version, |context| ProduceExchange::new(request, context))
+        self.coordinators.with_context(version, |context| {
+            ProduceOrder::default().begin(request, context, self.now)
+        })
     }
 
     pub(super) fn append(&mut self, call: AppendCall) -> Reply {

@@ -24,7 +24,8 @@ use kafka_coordination::metadata::{ClusterImage, MetadataLoader};
 use kafka_coordination::partition::ReplicationConfig;
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker, TransactionResponse};
 use kafka_coordination::wire::dispatch::{
-    AppendCall, Call, CallId, Context, Exchange, ProduceExchange, ProduceOutcome, Reply,
+    AppendCall, Call, CallId, Context, Exchange, ProduceExchange, ProduceOrder, ProduceOutcome,
+    Reply,
 };
 use kafka_coordination::{
     LeaderEpochs, Monotonic, RequestId, TopicId, TopicPartition, TransactionVersion,
@@ -124,7 +125,8 @@ impl Broker {
         version: i16,
         request: ProduceRequest,
     ) -> (ProduceExchange, CallId, AppendCall) {
-        let mut exchange = self.with_context(version, |it| ProduceExchange::new(request, &it));
+        let mut exchange =
+            self.with_context(version, |it| ProduceOrder::default().begin(request, &it, NOW));
         let (id, call) = next_append(&mut exchange);
         (exchange, id, call)
     }
@@ -295,7 +297,7 @@ fn a_follower_names_the_leader_from_version_10() {
 
     let denied = response(broker.with_context(12, |context| {
         let context = context.with_authorizer(&|_, _| false);
-        ProduceExchange::new(write(batch(1)), &context).into_response(&context, 0)
+        ProduceOrder::default().begin(write(batch(1)), &context, NOW).into_response(&context, 0)
     }));
     let partition = &denied.responses[0].partition_responses[0];
     assert_eq!(partition.error_code, TopicAuthorizationFailed.code());

@@ -5,7 +5,7 @@ use crate::sync::lock;
 use crate::tasks::block_if_large;
 use crate::topics::Topics;
 use kafka_coordination::wire::dispatch::{
-    Call, Context, DeadLetters, ProduceExchange, ProduceOutcome,
+    Call, Context, DeadLetters, ProduceOrder, ProduceOutcome,
 };
 use kafka_coordination::{Clock, ErrorCode, TopicId, TopicIdPartition};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse, RequestHeader};
@@ -86,15 +86,17 @@ impl SharePartitions {
         let (partition, mut codec) = (topic.partition(id.partition)?, self.codec);
         let header = RequestHeader::default().with_request_api_version(13);
         let context = Context::new(&header, Ipv4Addr::LOCALHOST.into(), topics.image(), 0, 0);
-        let mut exchange = ProduceExchange::new(request, &context);
+        let (mut order, now) = (ProduceOrder::default(), self.clock.timestamp());
+        let mut exchange = order.begin(request, &context, now);
         if let Some((id, Call::Append(call))) = exchange.next_call() {
-            let (validator, now) = (&topic.config.validator, self.clock.timestamp());
+            let validator = &topic.config.validator;
             let appended = partition.append(call.validate_with(validator, now, &mut codec));
             exchange.complete(id, appended.reply);
             if let Some(wait) = appended.replication_wait {
                 exchange.replicated(id, wait.outcome().await.0);
             }
         }
+        order.end(&mut exchange, self.clock.timestamp());
         match exchange.into_response(&context, 0) {
             ProduceOutcome::Respond(response) => Ok(response),
             _ => Err(ErrorCode::UnknownServerError),

@@ -222,17 +222,12 @@ impl CallId {
 }
 
 impl ProduceExchange {
-    /// Authorizes and checks a request, and splits it into calls. O(n log n) in the partitions,
-    /// with at most three allocations for each topic and none for each partition.
+    /// Authorizes and checks a request, and splits it into calls. `inspect` gets the topics and
+    /// partitions in the order of the response.
     ///
-    /// For a client's request use [`ProduceOrder::begin`]. Without it, an idempotent producer can
-    /// lose a batch that was refused before this broker had the partition's current log.
-    pub fn new(request: ProduceRequest, context: &Context<'_>) -> Self {
-        Self::inspecting(request, context, |_| {})
-    }
-
-    /// `inspect` gets the topics and partitions in the order of the response.
-    fn inspecting(
+    /// Only a [`ProduceOrder`] calls it. Without one, an idempotent producer could lose a batch that
+    /// was refused before this broker had the partition's current log.
+    fn new(
         request: ProduceRequest,
         context: &Context<'_>,
         inspect: impl FnOnce(&[TopicProduceData]),

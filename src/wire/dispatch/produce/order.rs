@@ -142,10 +142,11 @@ impl ProduceOrder {
         Self { earlier_requests_max: requests_max.saturating_sub(1), ..Self::default() }
     }
 
-    /// Begins a request, as [`ProduceExchange::new`] does. If the previous request has not
+    /// Authorizes and checks a request, and splits it into calls. If the previous request has not
     /// [ended](Self::end), or a [pipelined](Self::pipelined) value is at its limit, it logs an error,
     /// stores nothing, and closes the connection. O(n log n) in the partitions, times the requests
-    /// that have not ended and the refusals of unknown topic ids.
+    /// that have not ended and the refusals of unknown topic ids. It allocates a few times for each
+    /// topic, and not for each partition.
     pub fn begin(
         &mut self,
         request: ProduceRequest,
@@ -158,7 +159,7 @@ impl ProduceOrder {
             self.is_closed = true;
         }
         let mut batches = core::mem::take(&mut self.spare_batches);
-        let mut exchange = ProduceExchange::inspecting(request, context, |it| {
+        let mut exchange = ProduceExchange::new(request, context, |it| {
             list_batches(it, context, &mut batches);
         });
         if self.is_closed {

@@ -12,7 +12,7 @@ use crate::self_test::client::{BatchProducer, Client, TestTopic, batch_from, pro
 use crate::self_test::transactional::TransactionalProducer;
 use kafka_coordination::broker::IsolationLevel;
 use kafka_coordination::producer::ProducerIdBlock;
-use kafka_coordination::wire::dispatch::{Call, Context, ProduceExchange};
+use kafka_coordination::wire::dispatch::{Call, Context, ProduceOrder};
 use kafka_coordination::{ErrorCode, TopicId};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -215,7 +215,7 @@ async fn a_retry_adds_the_partition_once_the_previous_transaction_is_complete() 
         produce(&PAYMENTS, 0, records).with_transactional_id(Some(StrBytes::from("t").into()));
     let header = RequestHeader::default().with_request_api_version(12);
     let context = Context::new(&header, cluster.nodes[0].address.ip(), topics.image(), 1, 1);
-    let mut exchange = ProduceExchange::new(request, &context);
+    let mut exchange = ProduceOrder::default().begin(request, &context, now);
     let validator = &topics.by_name("payments").unwrap().config.validator;
     let partition = topics.partition("payments", 0).unwrap();
     let mut run_next_call = async || {
