@@ -58,7 +58,8 @@ fn new_producers(criterion: &mut Criterion) {
 }
 
 fn config() -> ProducerConfig {
-    ProducerConfig::default().with_hash_seed(0x5eed)
+    let unlimited = ProducerConfig::default().with_producers_max(u32::MAX).expect("it is not 0");
+    unlimited.with_hash_seed(0x5eed)
 }
 
 /// Generates producer ids in random order.

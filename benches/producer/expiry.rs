@@ -53,7 +53,8 @@ fn all_expired(criterion: &mut Criterion, producers: i64) {
 
 /// Returns the states of producers without batches, all with the same last timestamp.
 fn loaded_states(producers: i64) -> ProducerStates {
-    let mut states = ProducerStates::new(ProducerConfig::default());
+    let unlimited = ProducerConfig::default().with_producers_max(u32::MAX).expect("it is not 0");
+    let mut states = ProducerStates::new(unlimited);
     let entries = (0..producers).map(|producer_id| SnapshotEntry {
         producer_id,
         producer_epoch: 0,

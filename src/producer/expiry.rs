@@ -54,7 +54,8 @@ impl ProducerStates {
     ///
     /// Hosts that store producers delete the stored entry of each returned id. Call this method
     /// after an append is committed, and after an expiration or truncation. Do not call it while an
-    /// append is written but not committed. Nothing is returned unless
+    /// append is written but not committed. Nothing is returned unless the state is from
+    /// [`with_producers`](Self::with_producers), or
     /// [`ProducerConfig::with_forgotten_named`](super::ProducerConfig::with_forgotten_named) is
     /// set.
     #[must_use = "the stored entry of this producer must be deleted"]

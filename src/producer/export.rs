@@ -99,17 +99,20 @@ impl ProducerStates {
     /// The map end offset is 0. A host that uses it, for snapshots or as a provisional offset, then
     /// calls [`set_map_end_offset`](Self::set_map_end_offset).
     ///
-    /// An entry has only the timestamp of its record, so a producer of old records expires at the
-    /// next [`expire`](Self::expire), and its retry is then stored again. So wait ten minutes
-    /// before that call, by which time the clients' retries are over. Or, with
-    /// [`ExpiryTime::Append`], store the time of each append too, and [`import`](Self::import) it as
+    /// An entry has only the timestamp of its record. So a producer of old records has
+    /// [an hour](ExpiryTime::Append) from `now` on, and a later retry is stored twice. To avoid that,
+    /// store the time of each append too, and [`import`](Self::import) it as
     /// [`ProducerRow::heard_of`].
+    ///
+    /// The state keeps the id of each producer that it removes, whatever `config` says. Take them with
+    /// [`next_forgotten`](Self::next_forgotten), and delete their stored entries.
     ///
     /// # Errors
     /// [`ProducerStateError`], if the entries are invalid or contradict each other.
     pub fn with_producers(
         config: ProducerConfig,
         producers: impl IntoIterator<Item = (i64, ProducerEntry)>,
+        now: Timestamp,
     ) -> Result<Self, ProducerStateError> {
         let mut state =
             ExportedProducers { next_guard: config.first_guard, ..ExportedProducers::default() };
@@ -118,12 +121,12 @@ impl ProducerStates {
                 let position = None;
                 state.ongoing.push(OngoingTransaction { first_offset, producer_id, position });
             }
-            let last_seen = entry.last_timestamp();
+            let last_seen = config.estimate_append_time(entry.last_timestamp(), now);
             state.producers.push(ProducerRow { producer_id, entry, heard_of: last_seen });
         }
         state.producers.sort_unstable_by_key(|row| row.producer_id);
         state.ongoing.sort_unstable_by_key(|transaction| transaction.first_offset);
-        Self::import(config, &state)
+        Self::import(config.with_forgotten_named(true), &state)
     }
 
     /// Exports the exact state. O(n) if the producers were added in id order, else O(n log n).

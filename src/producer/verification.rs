@@ -100,7 +100,7 @@ impl Verification {
     }
 
     /// The lowest sequence that was requested in this epoch. Batches with higher sequences have to
-    /// wait (KAFKA-14920).
+    /// wait (KAFKA-14920), apart from the one that follows the producer's last batch.
     pub const fn lowest_sequence(&self) -> i32 {
         self.lowest_sequence
     }

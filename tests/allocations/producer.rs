@@ -10,10 +10,13 @@ use kafka_coordination::producer::{
 const NOW: Timestamp = Timestamp::from_millis(1_000);
 const PRODUCER_COUNTS: [i64; 3] = [1, 1_000, 100_000];
 
+fn unlimited() -> ProducerConfig {
+    ProducerConfig::default().with_producers_max(u32::MAX).unwrap()
+}
+
 /// Returns a state in which each producer has written one batch, at sequence 0.
 fn with_producers(producers: i64) -> ProducerStates {
-    let config = ProducerConfig::default().with_verification(Verify::Off);
-    let mut states = ProducerStates::new(config);
+    let mut states = ProducerStates::new(unlimited().with_verification(Verify::Off));
     for producer in 0..producers {
         append_batches(&mut states, &[data_batch(producer, 0, producer, false)]);
     }
@@ -156,7 +159,7 @@ fn a_producer_takes_no_more_than_200_bytes() {
             current_txn_first_offset: -1,
         });
         let memory = allocation_counter::measure(|| {
-            let mut states = ProducerStates::new(ProducerConfig::default());
+            let mut states = ProducerStates::new(unlimited());
             states.load_snapshot(1, entries, Timestamp::from_millis(0)).unwrap();
             core::mem::forget(states);
         });

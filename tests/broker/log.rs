@@ -2,10 +2,11 @@
 
 use crate::replica::{NOW, Replica, batch, validated};
 use kafka_coordination::broker::{
-    IsolationLevel, LogError, LogValidator, RecordCodec, RecordSummary,
+    IsolationLevel, LogError, LogValidator, PartitionLog, RecordCodec, RecordSummary,
 };
 use kafka_coordination::producer::{
-    BatchHeader, Compression, RecordBatch, TimestampType, encode_records,
+    BatchHeader, Compression, FirstSequence, ProducerConfig, RecordBatch, TimestampType,
+    encode_records,
 };
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::{ErrorCode, Timestamp};
@@ -221,4 +222,20 @@ fn a_follower_appends_fetched_batches_in_order_and_rejects_produce() {
     let out_of_range =
         replica.log.fetch_batches(2, IsolationLevel::ReadCommitted, |_| <_>::default());
     assert_eq!(out_of_range, Err(ErrorCode::OffsetOutOfRange));
+}
+
+#[test]
+fn a_producer_goes_on_in_a_new_log_unless_the_host_demands_sequence_zero() {
+    let strict = ProducerConfig::default().with_first_sequence(FirstSequence::Zero);
+    let out_of_order = Err(ErrorCode::OutOfOrderSequenceNumber);
+    for (config, expected) in [(ProducerConfig::default(), Ok(())), (strict, out_of_order)] {
+        let [mut created, mut reconfigured] = [(); 2].map(|()| Replica::new("orders"));
+        created.log = PartitionLog::new(created.log.partition().clone(), config.clone());
+        created.log.set_leader_epoch(Some(0));
+        reconfigured.log.reconfigure(config);
+        for mut replica in [created, reconfigured] {
+            let appended = replica.append(&validated(&batch(PRODUCER, 40, false, 0), 9), None);
+            assert_eq!(appended.map(drop).map_err(|error| error.code()), expected);
+        }
+    }
 }

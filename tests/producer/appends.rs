@@ -28,7 +28,7 @@ fn a_client_without_epoch_is_rejected() {
 /// broker's metadata is late.
 #[test]
 fn the_first_sequence_of_an_unknown_producer_is_checked_as_configured() {
-    let strict_config = ProducerConfig::default().with_first_sequence(FirstSequence::ZeroInNewLog);
+    let strict_config = ProducerConfig::default();
     let mut log = Log::new(strict_config.clone());
     assert_eq!(log.append_from_client(&data_batch(1, 0, 17, 21, 0)), OUT_OF_ORDER);
     assert_eq!(
@@ -57,7 +57,7 @@ fn the_first_sequence_of_an_unknown_producer_is_checked_as_configured() {
         "another producer wrote"
     );
 
-    let mut log = Log::new(ProducerConfig::default());
+    let mut log = Log::new(ProducerConfig::default().with_first_sequence(FirstSequence::Any));
     assert_eq!(
         log.append_from_client(&data_batch(1, 0, 17, 21, 0)),
         ACCEPTED,

@@ -1,6 +1,8 @@
 //! Expiration and eviction of producers.
 
-use crate::log::{AppendOutcome, Log, data_batch, marker, transactional, with_timestamp};
+use crate::log::{
+    AppendOutcome, Log, data_batch, kafka_config, marker, transactional, with_timestamp,
+};
 use core::time::Duration;
 use kafka_coordination::producer::{
     ExpiryTime, MarkerKind, Origin, ProducerAppendError, ProducerConfig, ProducerVerdict,
@@ -11,7 +13,7 @@ use kafka_coordination::{ErrorCode, Timestamp};
 const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 
 fn expiring_after(expiration_ms: i32) -> ProducerConfig {
-    ProducerConfig::default().with_expiration_ms(expiration_ms).unwrap()
+    kafka_config().with_expiration_ms(expiration_ms).unwrap()
 }
 
 #[test]
@@ -160,11 +162,11 @@ fn producers_may_be_kept_for_longer_than_kafkas_config_allows() {
     const DAY: i64 = 86_400_000;
     let days = |days: u64| Duration::from_secs(days * 86_400);
     for (expiration, expiry_ms) in [(days(60), 60 * DAY), (Duration::ZERO, 0)] {
-        let mut log = Log::new(ProducerConfig::default().with_expiration(expiration));
+        let mut log = Log::new(kafka_config().with_expiration(expiration));
         assert_eq!(log.append_from_client(&data_batch(1, 0, 0, 0, 0)), ACCEPTED);
         assert_eq!((log.expire(expiry_ms - 1), log.expire(expiry_ms)), (0, 1), "{expiration:?}");
     }
-    let mut log = Log::new(ProducerConfig::default().with_expiration(Duration::MAX));
+    let mut log = Log::new(kafka_config().with_expiration(Duration::MAX));
     assert_eq!(log.append_from_client(&data_batch(1, 0, 0, 0, 0)), ACCEPTED);
     assert_eq!(log.expire(i64::MAX - 1), 0);
 }

@@ -6,12 +6,14 @@ use kafka_coordination::Timestamp;
 use kafka_coordination::producer::Position;
 use kafka_coordination::producer::{
     CachedBatch, EpochBump, ExpiryTime, ExportedProducers, MarkerKind, Origin, ProducerConfig,
-    ProducerEntry, ProducerStateError, ProducerStates, ProducerVerdict, Verify,
+    ProducerEntry, ProducerStateError, ProducerStates, ProducerVerdict,
 };
+
+const NOW: Timestamp = Timestamp::from_millis(0);
 
 /// A state with every field in use.
 fn populated_state() -> ExportedProducers {
-    let mut log = Log::new(ProducerConfig::default().with_verification(Verify::Off));
+    let mut log = Log::without_verification();
     assert_eq!(
         log.append_from_client(&transactional(data_batch(1, 0, 0, 4, 0))),
         AppendOutcome::Accepted
@@ -111,7 +113,7 @@ fn values_beyond_their_ranges_are_not_imported() {
         let timestamp = Timestamp::from_millis(0);
         let batch = CachedBatch { last_sequence, last_offset: 4, offset_delta, timestamp };
         let entry = ProducerEntry::new(epoch, -1, timestamp, None, [batch].into_iter().collect());
-        ProducerStates::with_producers(ProducerConfig::default(), vec![(0, entry)]).err()
+        ProducerStates::with_producers(ProducerConfig::default(), vec![(0, entry)], NOW).err()
     };
     assert_eq!(with_producer(-1, -1, 4), None);
     let error = ProducerStateError::Producer { producer_id: 0, epoch: -2 };
@@ -147,6 +149,35 @@ fn append_times_are_exported_and_imported() {
     assert_eq!(imported.expire(Timestamp::from_millis(86_405_000)), 1);
 }
 
+/// The state after a restart, from the stored entry of a producer of very old records.
+fn restored_at(now: Timestamp) -> ProducerStates {
+    let mut log = Log::new(ProducerConfig::default());
+    log.now = now.as_millis();
+    assert_eq!(log.append_from_client(&data_batch(1, 0, 0, 4, 0)), AppendOutcome::Accepted);
+    let stored = log.states.producers().map(|(id, entry)| (id, *entry));
+    ProducerStates::with_producers(ProducerConfig::default(), stored, now).unwrap()
+}
+
+#[test]
+fn a_stored_producer_of_old_records_is_kept_for_an_hour() {
+    let now = Timestamp::from_millis(1_700_000_000_000);
+    let mut states = restored_at(now);
+    let expired = [0, 3_599_999, 3_600_000].map(|ms| states.expire(now.saturating_add(ms)));
+    assert_eq!(expired, [0, 0, 1]);
+}
+
+#[test]
+fn a_stored_producer_that_expires_is_reported_also_after_a_change_of_the_config() {
+    for is_reconfigured in [false, true] {
+        let mut states = restored_at(Timestamp::from_millis(0));
+        if is_reconfigured {
+            states.reconfigure(ProducerConfig::default());
+        }
+        assert_eq!(states.expire(Timestamp::from_millis(1_700_000_000_000)), 1);
+        assert_eq!([states.next_forgotten(), states.next_forgotten()], [Some(1), None]);
+    }
+}
+
 /// A broker may store only the updated entry of each producer of an append, and no snapshots.
 #[test]
 fn a_state_is_rebuilt_from_stored_producer_entries() {
@@ -159,13 +190,15 @@ fn a_state_is_rebuilt_from_stored_producer_entries() {
     let stored: Vec<_> = log.states.producers().map(|(id, entry)| (id, *entry)).collect();
     let config = log.states.config().clone();
     let reversed = stored.iter().rev().copied();
-    let mut states = ProducerStates::with_producers(config.clone(), reversed).unwrap();
+    let mut states = ProducerStates::with_producers(config.clone(), reversed, NOW).unwrap();
     states.set_map_end_offset(log.states.map_end_offset());
     assert_eq!(states.export(), log.states.export());
 
-    let duplicate_producer = ProducerStates::with_producers(config.clone(), [stored[0], stored[0]]);
+    let duplicate_producer =
+        ProducerStates::with_producers(config.clone(), [stored[0], stored[0]], NOW);
     assert!(duplicate_producer.is_err());
-    let same_first_offset = ProducerStates::with_producers(config, [stored[0], (3, stored[0].1)]);
+    let same_first_offset =
+        ProducerStates::with_producers(config, [stored[0], (3, stored[0].1)], NOW);
     let error = ProducerStateError::Transaction { producer_id: 3, first_offset: 5 };
     assert_eq!(same_first_offset.unwrap_err(), error);
 }

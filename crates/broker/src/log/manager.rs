@@ -14,7 +14,7 @@ use crate::sync::lock;
 use crate::tasks::propagate_panic;
 use crate::topics::Topics;
 use kafka_coordination::partition::Partition;
-use kafka_coordination::producer::{ExpiryTime, ProducerConfig};
+use kafka_coordination::producer::ProducerConfig;
 use kafka_coordination::{LogDirectoryId, Timestamp, TopicIdPartition, TopicName, TopicPartition};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -70,11 +70,8 @@ impl LogManager {
         producer_config: ProducerConfig,
     ) -> Self {
         let resources = LogResources::new(limits, is_replicated);
-        // Producers expire by append time, not by record timestamp, which the client chooses. With
-        // old timestamps a producer would expire early, and its retries would be stored as new
-        // batches.
         Self {
-            producer_config: producer_config.with_expiry_time(ExpiryTime::Append),
+            producer_config,
             group_resources: Arc::new(resources.internal(limits.group_log)),
             transaction_resources: Arc::new(resources.internal(limits.transaction_log)),
             user_topic_resources: Arc::new(resources),

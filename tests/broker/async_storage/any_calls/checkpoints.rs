@@ -48,7 +48,7 @@ fn any_batch(base_offset: i64, choices: &mut Choices) -> Vec<u8> {
 fn a_log_from_a_checkpoint_goes_on_as_its_original_does() {
     for_each_seed(100, |choices| {
         let topic = choices.pick(&[ORDERS, OFFSETS, "__transaction_state"]);
-        let expiry_time = choices.pick(&[ExpiryTime::default(), ExpiryTime::Append]);
+        let expiry_time = choices.pick(&[ExpiryTime::Record, ExpiryTime::Append]);
         let config = ProducerConfig::default().with_expiry_time(expiry_time);
         let partition = TopicPartition::new(topic, choices.pick(&[0, i32::MAX]));
         let mut log = PartitionLog::from_checkpoint(partition, config, None).unwrap();

@@ -7,7 +7,6 @@ use crate::self_test::client::{BatchProducer, batch, batch_from};
 use crate::tests::crash::Directory;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::LogStorage;
-use kafka_coordination::producer::ExpiryTime;
 use std::fs;
 
 /// A log whose segments have this size.
@@ -135,7 +134,6 @@ fn five_batches_of_old_records_are_duplicates_after_a_restart() {
 #[test]
 fn a_batch_of_old_records_that_is_deleted_is_a_duplicate_after_a_restart() {
     let (directory, mut context) = (Directory::new("retries-gone").unwrap(), LogContext::default());
-    context.producers = context.producers.with_expiry_time(ExpiryTime::Append);
     context.config.topic.retention_ms = Some(86_400_000);
     let producer = BatchProducer { id: 0, epoch: 0, sequence: 0, transactional: false };
     let old = batch_from(producer, &[NOW.as_millis(); 2], 10).unwrap();
