@@ -4,10 +4,8 @@ use super::store::{Rows, Store, WriteError};
 use kafka_coordination::group::GroupConfig;
 use kafka_coordination::metadata::{ClusterImage, ImageChanges};
 use kafka_coordination::wire::bytes::Bytes;
-use kafka_coordination::wire::dispatch::IdMatcher;
 use kafka_coordination::wire::stored_groups::{RowWrite, StoredGroups, StoredGroupsOutput};
 use kafka_coordination::{Clock, Random, RequestId, WriteOutcome};
-use regex::bytes::RegexBuilder;
 use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
@@ -61,7 +59,7 @@ impl<C: Clock> Host<C> {
         writer: Sender<Job>,
     ) -> io::Result<Self> {
         let groups = StoredGroups::new(config, image, MAX_METADATA, random, &clock);
-        let groups = groups.map_err(io::Error::other)?.with_regex_compiler(compile);
+        let groups = groups.map_err(io::Error::other)?;
         Ok(Self { groups, clock, writer, last_request: 0, replies: HashMap::new() })
     }
 
@@ -112,14 +110,4 @@ impl<C: Clock> Host<C> {
         let ms = self.groups.next_deadline().map(|at| at.millis_since(self.clock.monotonic()));
         Ok(ms.map(|ms| Duration::from_millis(ms.unsigned_abs())))
     }
-}
-
-/// Compiles a client's regular expression, so that it matches only whole names.
-pub(crate) fn compile(regex: &str) -> Option<IdMatcher> {
-    // Topic names are ASCII. The limits bound the time and the memory that a client can take.
-    let build = |it: &str| RegexBuilder::new(it).unicode(false).size_limit(1 << 20).build().ok();
-    // Without this check, `a)|(b` would escape from the parentheses.
-    let is_valid = regex.len() < 1 << 15 && build(regex).is_some();
-    let regex = is_valid.then(|| build(&format!("^(?:{regex})$")))??;
-    Some(Box::new(move |name| regex.is_match(name.as_bytes())))
 }

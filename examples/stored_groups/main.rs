@@ -10,7 +10,7 @@
 //! | `server.rs` | It stands in for your sockets and your other APIs. |
 //! | `main.rs` | It has the threads, and chooses the store and the image. |
 //!
-//! A copy needs this crate with the feature `wire`, and `crc32c`, `rand`, `regex`, `tracing` and
+//! A copy needs this crate with the feature `wire`, and `crc32c`, `rand`, `tracing` and
 //! `tracing-subscriber`. The files in the directory are no promised format.
 //!
 //! It never calls `configure`, so each group has the broker's config.

@@ -8,13 +8,12 @@ use crate::coordinator_client::{OFFSET_FETCH, consumer_join, offset_fetch};
 use crate::events::warnings;
 use crate::host::{Host, config};
 use kafka_coordination::ErrorCode;
-use kafka_coordination::wire::dispatch::{IdMatcher, Operation, Resource};
+use kafka_coordination::wire::dispatch::{Operation, Resource};
 use kafka_coordination::wire::kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, DescribeTransactionsRequest,
     ListGroupsRequest, ListTransactionsRequest,
 };
 use kafka_coordination::wire::standalone::ConnectionId;
-use regex::Regex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -33,14 +32,6 @@ fn connect_without_secrets(host: &mut Host) -> ConnectionId {
         }
         _ => false,
     })
-}
-
-fn with_regexes() -> Host {
-    Host::new(config().with_regex_compiler(|pattern| {
-        let regex = Regex::new(&format!("^(?:{pattern})$")).ok()?;
-        let matcher: IdMatcher = Box::new(move |name| regex.is_match(name));
-        Some(matcher)
-    }))
 }
 
 fn subscribe(regex: &str) -> ConsumerGroupHeartbeatRequest {
@@ -166,7 +157,7 @@ fn add_partitions_to_txn_authorizes_a_topic_once_for_all_its_partitions() {
 
 #[test]
 fn a_regex_matches_the_topics_that_its_client_may_describe() {
-    let mut host = with_regexes();
+    let mut host = Host::new(config());
     for topic in ["log-a", "log-secret", "other-log-a"] {
         host.add_topic(topic, 1, &[]);
     }
@@ -187,8 +178,9 @@ fn a_regex_matches_the_topics_that_its_client_may_describe() {
 
 #[test]
 fn a_regex_needs_a_compiler_that_accepts_it() {
-    for (has_compiler, regex) in [(true, "("), (false, "log-.*")] {
-        let mut host = if has_compiler { with_regexes() } else { Host::new(config()) };
+    let refusing = config().with_regex_compiler(|_| None);
+    for (config, regex) in [(config(), "("), (refusing, "log-.*")] {
+        let mut host = Host::new(config);
         let list =
             ListTransactionsRequest::default().with_transactional_id_pattern(Some(text(regex)));
         let codes =
@@ -198,22 +190,17 @@ fn a_regex_needs_a_compiler_that_accepts_it() {
 }
 
 #[test]
-fn only_the_first_regex_that_lacks_a_compiler_logs_a_warning() {
-    for (has_compiler, first) in [(false, 1), (true, 0)] {
-        let mut host = if has_compiler { with_regexes() } else { Host::new(config()) };
-        // librdkafka sends the empty regex with a subscription by name.
-        let counts = ["", "(", "("].map(|regex| {
-            let (_, logged) = warnings(|| host.request(1, subscribe(regex)));
-            assert!(logged.iter().all(|it| it.contains("with_regex_compiler")), "{logged:?}");
-            logged.len()
-        });
-        assert_eq!(counts, [0, first, 0]);
+fn an_empty_or_invalid_regex_logs_no_warning() {
+    let mut host = Host::new(config());
+    // librdkafka sends the empty regex with a subscription by name.
+    for regex in ["", "("] {
+        assert_eq!(warnings(|| host.request(1, subscribe(regex))).1, [""; 0]);
     }
 }
 
 #[test]
 fn list_transactions_has_the_ids_that_match_and_may_be_described() {
-    let mut host = with_regexes();
+    let mut host = Host::new(config());
     for id in ["pay-1", "pay-secret", "ship"] {
         host.start_producer(Some(id));
     }

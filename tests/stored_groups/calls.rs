@@ -226,7 +226,7 @@ fn a_regular_expression_finds_only_the_topics_that_its_client_may_describe() {
 
     let invalid = ErrorCode::InvalidRegularExpression.code();
     assert_eq!(host.heartbeat(join_with_regex("(")).error_code, invalid);
-    host.groups = create(GroupConfig::default(), 13).unwrap();
+    host.groups = create(GroupConfig::default(), 13).unwrap().with_regex_compiler(|_| None);
     assert_eq!(host.heartbeat(join_with_regex("p.*")).error_code, invalid);
 }
 

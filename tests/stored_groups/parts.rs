@@ -1,8 +1,7 @@
-//! The file, the topics and the regular expressions, each alone and with bad input.
+//! The file and the topics, each alone and with bad input.
 
 use crate::disk::{Coverage, SimulatedDisk};
 use crate::file::{FileStore, SystemDisk};
-use crate::groups::compile;
 use crate::store::{Changes, Rows, Store};
 use crate::topics::{Change, Topics};
 use kafka_coordination::{ErrorCode, TopicId};
@@ -91,15 +90,5 @@ fn an_invalid_change_of_topics_is_refused() {
         ("new", Change::Delete, ErrorCode::UnknownTopicOrPartition),
     ] {
         assert_eq!(topics.change(name, change).unwrap(), Err(error));
-    }
-}
-
-#[test]
-fn a_regular_expression_matches_whole_names_or_is_refused() {
-    let regex = compile(r"a|ev-\d+").unwrap();
-    let matches = ["a", "ev-12", "ab", "prev-1", "ev-1x"].map(regex);
-    assert_eq!(matches, [true, true, false, false, false]);
-    for invalid in ["a)|(b", "(", "((a{100}){100}){100}"] {
-        assert!(compile(invalid).is_none(), "{invalid}");
     }
 }

@@ -119,9 +119,7 @@ def on_directory(log: Path) -> Subject:
 
 def exactly_once(log: Path) -> Subject:
     server = Server(program("exactly-once"), log, "--data-dir={data}", "{port}")
-    # It has no engine for regular expressions.
-    skips = *STANDALONE, "group-pattern", "group-restart-pattern", "group-unchanged-pattern"
-    return Subject(server.address, server.commands(stops_at_failure=True), skips)
+    return Subject(server.address, server.commands(stops_at_failure=True), STANDALONE)
 
 
 def test_broker(log: Path) -> Subject:
