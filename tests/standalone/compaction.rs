@@ -28,12 +28,6 @@ pub(crate) const EAGER: [(&str, &str); 4] = [
     ("delete.retention.ms", "5000"),
 ];
 
-pub(crate) fn compacting_config() -> BrokerConfig {
-    let mut config = quick_config();
-    config.compacts_topics = true;
-    config
-}
-
 fn start(config: BrokerConfig, configs: &[(&str, &str)]) -> Host {
     let mut host = Host::new(config);
     host.add_topic("orders", 1, configs);
@@ -50,7 +44,7 @@ pub(crate) fn keyed(header: BatchHeader, records: &[&str]) -> Bytes {
 }
 
 /// Writes a batch for each record.
-fn update(host: &mut Host, records: &[&str]) {
+pub(crate) fn update(host: &mut Host, records: &[&str]) {
     for record in records {
         let header = BatchHeader::new(host.clock.timestamp());
         host.produce("orders", 0, keyed(header, &[record])).unwrap();
@@ -92,7 +86,7 @@ pub(crate) fn read_from(host: &mut Host, offset: i64) -> Result<Vec<String>, Err
     Ok(records)
 }
 
-fn read(host: &mut Host) -> Vec<String> {
+pub(crate) fn read(host: &mut Host) -> Vec<String> {
     read_from(host, 0).unwrap()
 }
 
@@ -110,23 +104,18 @@ fn restore(host: &mut Host) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn only_a_host_that_asks_for_it_compacts_and_only_topics_with_the_policy() {
-    for (compacts, configs, count) in
-        [(false, &EAGER[..], 2), (true, &EAGER[1..], 2), (true, &EAGER, 1)]
-    {
-        let mut config = quick_config();
-        config.compacts_topics = compacts;
-        let mut host = start(config, configs);
+fn only_topics_with_the_policy_are_compacted() {
+    for (configs, count) in [(&EAGER[1..], 2), (&EAGER, 1)] {
+        let mut host = start(quick_config(), configs);
         update(&mut host, &["a=1", "a=2"]);
         host.advance(REST_MS);
         assert_eq!(read(&mut host).len(), count);
     }
-    assert!(!BrokerConfig::new("localhost", 9092).compacts_topics);
 }
 
 #[test]
 fn the_last_record_of_each_key_stays_at_its_offset() {
-    let mut host = start(compacting_config(), &EAGER);
+    let mut host = start(quick_config(), &EAGER);
     update(&mut host, &["a=secret", "b=1", "a=2", "c=1", "c=2"]);
     host.clock.advance(10);
     let header = BatchHeader::new(host.clock.timestamp());
@@ -151,7 +140,7 @@ fn the_last_record_of_each_key_stays_at_its_offset() {
 #[test]
 fn with_five_keys_a_restore_reads_no_more_after_ten_times_the_history() {
     let [short, long] = [300, 3_000].map(|records| {
-        let mut config = compacting_config();
+        let mut config = quick_config();
         config.checkpoint_writes = 200;
         config.retention_check_interval_ms = 60_000;
         let mut host = start(config, &EAGER[..1]);
@@ -170,7 +159,7 @@ fn with_five_keys_a_restore_reads_no_more_after_ten_times_the_history() {
 
 #[test]
 fn a_few_new_batches_wait_for_more_or_for_segment_ms() {
-    let mut host = start(compacting_config(), &[EAGER[0], ("segment.ms", "120000")]);
+    let mut host = start(quick_config(), &[EAGER[0], ("segment.ms", "120000")]);
     update(&mut host, &["a=1"; 63]);
     host.advance(60_000);
     assert_eq!(read(&mut host).len(), 63);
@@ -188,7 +177,7 @@ fn many_new_batches_wait_for_a_minute_from_their_write_whatever_their_timestamps
     let large = format!("a={}", "v".repeat(600_000));
     for records in [&["a=1"; 64][..], &[large.as_str(); 2]] {
         for skew_ms in [-3_000_000, 0, 3_000_000] {
-            let mut host = start(compacting_config(), &EAGER[..1]);
+            let mut host = start(quick_config(), &EAGER[..1]);
             let header = BatchHeader::new(host.clock.timestamp().saturating_add(skew_ms));
             for record in records {
                 host.produce("orders", 0, keyed(header, &[record])).unwrap();
@@ -203,7 +192,7 @@ fn many_new_batches_wait_for_a_minute_from_their_write_whatever_their_timestamps
 
 #[test]
 fn batches_that_fill_segment_bytes_do_not_wait() {
-    let mut host = start(compacting_config(), &[EAGER[0], ("segment.bytes", "1048576")]);
+    let mut host = start(quick_config(), &[EAGER[0], ("segment.bytes", "1048576")]);
     update(&mut host, &[format!("a={}", "v".repeat(600_000)).as_str(); 2]);
     host.advance(CHECK_INTERVAL_MS);
     assert_eq!(host.broker.stats().indexed_batches, 1);
@@ -221,7 +210,7 @@ fn a_batch_whose_timestamps_are_far_apart_is_compacted() {
     let records = (0..).zip([("a", 0), ("b", i64::MIN + 1), ("c", START_MS)]).map(record);
     let records: Vec<_> = records.collect();
     let header = header_for(&records);
-    let mut host = start(compacting_config(), &EAGER);
+    let mut host = start(quick_config(), &EAGER);
     let batch = encode_batch(&header, &stored_log::encode_records(&header, &records));
     host.produce("orders", 0, batch.into()).unwrap();
     update(&mut host, &["a", "d=1", "d=2"]);
@@ -232,7 +221,7 @@ fn a_batch_whose_timestamps_are_far_apart_is_compacted() {
 #[test]
 fn the_lag_of_a_write_time_in_the_future_counts_from_when_it_is_first_seen() {
     let mut host =
-        start(compacting_config(), &[&EAGER[..], &[("min.compaction.lag.ms", "10000")]].concat());
+        start(quick_config(), &[&EAGER[..], &[("min.compaction.lag.ms", "10000")]].concat());
     let now = host.clock.timestamp();
     host.clock.set_timestamp(Timestamp::from_millis(2 * START_MS));
     host.produce("orders", 0, keyed(BatchHeader::new(now), &["a=1", "a=2"])).unwrap();
@@ -246,7 +235,7 @@ fn the_lag_of_a_write_time_in_the_future_counts_from_when_it_is_first_seen() {
 #[test]
 fn a_record_stays_for_min_compaction_lag_ms() {
     let mut host =
-        start(compacting_config(), &[&EAGER[..], &[("min.compaction.lag.ms", "10000")]].concat());
+        start(quick_config(), &[&EAGER[..], &[("min.compaction.lag.ms", "10000")]].concat());
     update(&mut host, &["a=1", "a=2"]);
     host.advance(9_000);
     update(&mut host, &["a=3", "a=4"]);
@@ -259,7 +248,7 @@ fn a_record_stays_for_min_compaction_lag_ms() {
 
 #[test]
 fn a_tombstone_stays_for_delete_retention_ms() {
-    let mut host = start(compacting_config(), &EAGER);
+    let mut host = start(quick_config(), &EAGER);
     update(&mut host, &["a=1", "a"]);
     for second in 1..=6 {
         update(&mut host, &["b=1"]);
@@ -284,7 +273,7 @@ pub(crate) fn abort_an_update(host: &mut Host) {
 
 #[test]
 fn aborted_records_go_and_an_open_transaction_hides_nothing() {
-    let mut host = start(compacting_config(), &EAGER);
+    let mut host = start(quick_config(), &EAGER);
     abort_an_update(&mut host);
     update(&mut host, &["key=old"]);
     let mut producer = host.start_producer(Some("open"));
@@ -305,7 +294,7 @@ fn aborted_records_go_and_an_open_transaction_hides_nothing() {
 #[test]
 fn a_fetch_does_not_get_old_batches_with_new_aborted_transactions() {
     for rounds in 1..=2 {
-        let mut host = start(compacting_config(), &EAGER);
+        let mut host = start(quick_config(), &EAGER);
         abort_an_update(&mut host);
         let client = host.connect();
         host.holds = is_get;
@@ -329,7 +318,7 @@ fn a_fetch_does_not_get_old_batches_with_new_aborted_transactions() {
 
 #[test]
 fn a_retry_is_detected_after_its_records_are_compacted() {
-    let mut host = start(compacting_config(), &EAGER);
+    let mut host = start(quick_config(), &EAGER);
     let producer = host.start_producer(None);
     for sequence in 0..8 {
         host.produce_as(producer, sequence, "v").unwrap();
@@ -343,7 +332,7 @@ fn a_retry_is_detected_after_its_records_are_compacted() {
 
 /// A partition whose round takes many steps. `gone` is deleted, and its tombstone has expired.
 fn with_long_round() -> Host {
-    let mut config = compacting_config();
+    let mut config = quick_config();
     config.write_bytes_max = 300;
     let configs =
         [("cleanup.policy", "compact,delete"), EAGER[1], EAGER[2], ("delete.retention.ms", "0")];
@@ -406,7 +395,7 @@ fn a_damaged_batch_ends_the_round_so_no_deleted_key_returns() {
 
 #[test]
 fn after_half_a_round_a_compacted_batch_does_not_return_for_its_lost_replacement() {
-    let mut config = compacting_config();
+    let mut config = quick_config();
     config.write_bytes_max = 3_000;
     let mut host = start(config, &EAGER);
     host.add_topic("busy", 1, &[]);
@@ -474,7 +463,7 @@ fn a_round_ends_with_the_policy_of_its_topic() {
 fn retention_applies_beside_compaction() {
     let configs =
         [("cleanup.policy", "compact,delete"), EAGER[1], EAGER[2], ("retention.ms", "10000")];
-    let mut host = start(compacting_config(), &configs);
+    let mut host = start(quick_config(), &configs);
     update(&mut host, &["a=1", "b=1", "c=1"]);
     host.advance(5_000);
     update(&mut host, &["a=2", "c=2"]);
@@ -492,7 +481,7 @@ fn retention_applies_beside_compaction() {
 fn steady_retention_does_not_end_each_round_that_outlasts_a_check() {
     let configs =
         [("cleanup.policy", "compact,delete"), EAGER[1], EAGER[2], ("retention.ms", "3000")];
-    let mut host = start(compacting_config(), &configs);
+    let mut host = start(quick_config(), &configs);
     host.holds = is_get;
     let mut has_compacted = false;
     for second in 0..20 {
@@ -511,7 +500,7 @@ fn steady_retention_does_not_end_each_round_that_outlasts_a_check() {
 
 #[test]
 fn a_round_reads_each_batch_twice_and_none_of_an_open_transaction() {
-    let mut host = start(compacting_config(), &EAGER);
+    let mut host = start(quick_config(), &EAGER);
     update(&mut host, &["a=1", "a=2", "b=1"]);
     let producer = host.start_producer(Some("open"));
     host.produce_as(producer, 0, "new").unwrap();
@@ -523,7 +512,7 @@ fn a_round_reads_each_batch_twice_and_none_of_an_open_transaction() {
 #[test]
 fn removed_batches_take_no_room_in_the_store() {
     let [short, long] = [10, 200].map(|records| {
-        let mut host = start(compacting_config(), &EAGER);
+        let mut host = start(quick_config(), &EAGER);
         update(&mut host, &vec!["a=old"; records]);
         update(&mut host, &["a=latest"]);
         host.advance(REST_MS);
@@ -536,7 +525,7 @@ fn removed_batches_take_no_room_in_the_store() {
 
 #[test]
 fn later_checkpoints_have_nothing_of_a_compacted_topic_that_is_deleted() {
-    let mut host = start(compacting_config(), &EAGER);
+    let mut host = start(quick_config(), &EAGER);
     let id = host.request(12, metadata("orders")).topics[0].topic_id;
     let has_topic = |host: &Host| {
         let mut checkpoints = host.store.iter().filter(|it| it.0.starts_with("checkpoints/"));
@@ -558,7 +547,7 @@ fn later_checkpoints_have_nothing_of_a_compacted_topic_that_is_deleted() {
 #[test]
 fn a_compressed_batch_is_compressed_anew() {
     use kafka_coordination::producer::Compression;
-    let mut host = start(compacting_config(), &EAGER);
+    let mut host = start(quick_config(), &EAGER);
     for _ in 0..2 {
         host.produce("orders", 0, crate::lookups::timed_batch(&[START_MS; 3], true)).unwrap();
     }
@@ -573,7 +562,7 @@ fn a_compressed_batch_is_compressed_anew() {
 #[test]
 fn a_round_that_needs_several_turns_at_the_codec_does_not_wait_between_them() {
     let configs = [("compression.type", "gzip"), ("max.message.bytes", "20000000")];
-    let mut host = start(compacting_config(), &[&EAGER[..], &configs].concat());
+    let mut host = start(quick_config(), &[&EAGER[..], &configs].concat());
     // Two of these take a turn.
     let large = format!("a={}", "v".repeat(16 << 20));
     update(&mut host, &[&large, &large, "a=1"]);

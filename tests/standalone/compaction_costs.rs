@@ -1,7 +1,7 @@
 //! What the compaction of many partitions costs, and what happens when it cannot keep up.
 
 use crate::client::{PRODUCE, batch, produced};
-use crate::compaction::{EAGER, compacting_config, keyed, read_from};
+use crate::compaction::{EAGER, keyed, read_from};
 use crate::copies::{
     CHECK_INTERVAL_MS, REST_MS, damage_value, is_get, objects_with, produce_all, quick_config,
     stores_during,
@@ -22,14 +22,13 @@ const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 
 /// 64 partitions get a record of 1 kB each 100 ms, half of them in each write, over `keys(partition)` keys.
-/// The broker has the config of `diskless --compact`. `COMPACTION_SCALE` divides the keys, the sizes and the
+/// The broker has the config of `diskless`. `COMPACTION_SCALE` divides the keys, the sizes and the
 /// intervals, by 10 unless it is set. The rate of the batches and the time of a get stay.
 fn check_keeping_up(keys: fn(usize) -> usize) {
     const PARTITIONS: usize = 64;
     const WRITE_INTERVAL_MS: i64 = 50;
     let scale: u8 = std::env::var("COMPACTION_SCALE").map_or(10, |it| it.parse().unwrap());
     let mut config = config();
-    config.compacts_topics = true;
     config.retention_check_interval_ms = 10_000 / i64::from(scale);
     config.checkpoint_writes /= u64::from(scale);
     config.queued_bytes_max /= usize::from(scale);
@@ -134,7 +133,7 @@ fn gets(host: &Host) -> usize {
 
 #[test]
 fn each_write_is_read_once_for_all_partitions_and_only_their_small_new_batches_are_gathered() {
-    let mut host = with_shared_writes(compacting_config(), &EAGER, 0);
+    let mut host = with_shared_writes(quick_config(), &EAGER, 0);
     for end_offset in [WRITES, 2 * WRITES] {
         host.advance(CHECK_INTERVAL_MS);
         // Each round reads its new batches twice, and the earlier ones once.
@@ -147,14 +146,14 @@ fn each_write_is_read_once_for_all_partitions_and_only_their_small_new_batches_a
         host.requests.clear();
     }
 
-    let mut host = with_shared_writes(compacting_config(), &EAGER, 64 << 10);
+    let mut host = with_shared_writes(quick_config(), &EAGER, 64 << 10);
     host.advance(CHECK_INTERVAL_MS);
     assert!(gets(&host) >= 2 * 3 * WRITES, "large batches are written once more");
 }
 
 #[test]
 fn batches_are_gathered_only_for_a_round_and_only_once() {
-    let mut host = with_shared_writes(compacting_config(), &EAGER[..1], 0);
+    let mut host = with_shared_writes(quick_config(), &EAGER[..1], 0);
     host.add_topic("eager", 1, &EAGER);
     host.advance(CHECK_INTERVAL_MS);
     assert_eq!(gets(&host), 0);
@@ -176,7 +175,7 @@ fn gatherings_of_next_check(host: &mut Host) -> usize {
 
 #[test]
 fn writes_with_only_one_partition_are_not_gathered() {
-    let mut host = Host::new(compacting_config());
+    let mut host = Host::new(quick_config());
     host.add_topic("orders", 1, &EAGER);
     let header = BatchHeader::new(host.clock.timestamp());
     for _ in 0..WRITES {
@@ -190,7 +189,7 @@ fn writes_with_only_one_partition_are_not_gathered() {
 fn a_gathering_holds_only_as_many_batches_as_the_queue() {
     // The batches of `orders` have about 1.2 MB.
     for (queued_bytes_max, gatherings) in [(2_000_000, 1), (700_000, 2)] {
-        let mut config = compacting_config();
+        let mut config = quick_config();
         config.queued_bytes_max = queued_bytes_max;
         let mut host = with_shared_writes(config, &EAGER, 10_000);
         assert_eq!(gatherings_of_next_check(&mut host), gatherings);
@@ -199,7 +198,7 @@ fn a_gathering_holds_only_as_many_batches_as_the_queue() {
 
 #[test]
 fn the_batches_of_a_topic_that_gets_the_policy_later_are_gathered_too() {
-    let mut host = with_shared_writes(compacting_config(), &[], 0);
+    let mut host = with_shared_writes(quick_config(), &[], 0);
     host.add_topic("eager", 1, &EAGER);
     host.produce("eager", 0, batch(&["due"])).unwrap();
     host.advance(CHECK_INTERVAL_MS);
@@ -211,7 +210,7 @@ fn the_batches_of_a_topic_that_gets_the_policy_later_are_gathered_too() {
 
 #[test]
 fn a_crash_at_any_request_of_a_gathering_with_several_copies_loses_nothing() {
-    let mut config = compacting_config();
+    let mut config = quick_config();
     config.write_bytes_max = 4_000;
     let mut host = with_shared_writes(config, &EAGER, 0);
     let stores = stores_during(&mut host, REST_MS);
@@ -237,7 +236,7 @@ fn a_crash_at_any_request_of_a_gathering_with_several_copies_loses_nothing() {
 
 #[test]
 fn a_gathering_goes_on_after_a_failure_of_the_storage() {
-    let mut host = with_shared_writes(compacting_config(), &EAGER, 0);
+    let mut host = with_shared_writes(quick_config(), &EAGER, 0);
     host.holds = is_get;
     host.advance(CHECK_INTERVAL_MS);
     // The first 16 writes fail for good before the next check, and are then set aside.
@@ -254,7 +253,7 @@ fn a_gathering_goes_on_after_a_failure_of_the_storage() {
 
 #[test]
 fn a_round_leaves_the_batches_after_its_check_to_the_next() {
-    let mut host = with_shared_writes(compacting_config(), &EAGER, 0);
+    let mut host = with_shared_writes(quick_config(), &EAGER, 0);
     host.holds = is_get;
     host.advance(CHECK_INTERVAL_MS);
     write_shared(&mut host, WRITES..WRITES + 4, 0);
@@ -270,7 +269,7 @@ fn warnings_of_backlog(work: impl FnOnce()) -> usize {
 
 #[test]
 fn the_broker_warns_each_ten_minutes_for_as_long_as_compaction_is_that_far_behind() {
-    let mut config = compacting_config();
+    let mut config = quick_config();
     config.retention_check_interval_ms = MINUTE_MS;
     // The round of the first partition hangs, or the gathering for all.
     for writes in [2, WRITES] {
@@ -297,7 +296,7 @@ fn the_broker_warns_each_ten_minutes_for_as_long_as_compaction_is_that_far_behin
 
 #[test]
 fn compaction_that_catches_up_at_each_of_its_rare_checks_is_not_behind() {
-    let mut config = compacting_config();
+    let mut config = quick_config();
     config.retention_check_interval_ms = 10 * MINUTE_MS;
     let mut host = with_shared_writes(config, &EAGER, 0);
     for offset in WRITES..WRITES + 3 {
@@ -308,7 +307,7 @@ fn compaction_that_catches_up_at_each_of_its_rare_checks_is_not_behind() {
 
 /// A partition that needs about twenty rounds, one each minute.
 fn with_short_rounds() -> Host {
-    let mut config = compacting_config();
+    let mut config = quick_config();
     config.retention_check_interval_ms = MINUTE_MS;
     // A round maps about 20 keys.
     config.queued_bytes_max = 1;
@@ -342,7 +341,7 @@ fn the_warning_names_a_failed_batch_only_until_it_can_be_read() {
 
 /// A compacted partition of many groups, whose last batch is damaged. Also returns that write as it was.
 fn with_damaged_table() -> (Host, (String, Bytes)) {
-    let mut config = compacting_config();
+    let mut config = quick_config();
     config.write_bytes_max = 300;
     config.retention_check_interval_ms = 10_000;
     let mut host = Host::new(config);
@@ -404,7 +403,6 @@ fn a_batch_that_the_cleaner_cannot_decode_is_tried_once_a_day() {
     import.add_topic("orders", TopicId::from_u128(7), 1, EAGER).unwrap();
     import.add_batches(&TopicPartition::new("orders", 0), &garbage).unwrap();
     let mut config = config();
-    config.compacts_topics = true;
     let mut host = Host::open(config, import.finish().unwrap().into_iter().collect()).unwrap();
     let events = events(|| host.advance(HOUR_MS));
     assert!(events.iter().any(|it| it.contains("failed_offset=0 ")), "{events:?}");

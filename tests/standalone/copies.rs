@@ -1,7 +1,7 @@
 //! The copies that move live batches out of writes which are mostly dead.
 
 use crate::client::{FETCH, PRODUCE, batch, fetch, fetched, produce, produced};
-use crate::compaction::{EAGER, compacting_config};
+use crate::compaction::EAGER;
 use crate::growth::read_cost;
 use crate::host::{Host, Store, config, execute};
 use kafka_coordination::ErrorCode;
@@ -308,7 +308,7 @@ fn a_moved_batch_keeps_the_time_of_its_first_write() {
 
 #[test]
 fn writes_that_die_during_a_pass_wait_for_the_next_so_that_compaction_gets_its_turn() {
-    let mut host = Host::new(compacting_config());
+    let mut host = Host::new(quick_config());
     host.add_topic("busy", 1, &[]);
     host.add_topic("kept", 2, &[]);
     host.add_topic("table", 1, &EAGER);

@@ -1,7 +1,7 @@
 //! Which batches are worth a copy or a merge, and how many one copy takes.
 
 use crate::client::{PRODUCE, batch, produce};
-use crate::compaction::{EAGER, compacting_config, keyed, read_from};
+use crate::compaction::{EAGER, keyed, read_from};
 use crate::copies::{CHECK_INTERVAL_MS, kept, objects_with, produce_all, quick_config};
 use crate::host::Host;
 use crate::merges::{delete_later_batch, gets_of_fetch};
@@ -111,7 +111,7 @@ fn the_smallest_batches_are_merged_first_however_many_they_are() {
 
 #[test]
 fn small_partitions_share_the_copies_of_their_compaction_up_to_the_size_of_a_write() {
-    let mut config = compacting_config();
+    let mut config = quick_config();
     // That is room for three of the batches.
     config.write_bytes_max = 4_000;
     let mut host = Host::new(config);
@@ -129,7 +129,7 @@ fn small_partitions_share_the_copies_of_their_compaction_up_to_the_size_of_a_wri
 
 #[test]
 fn the_size_of_a_large_batch_does_not_count_as_growth_of_its_compaction() {
-    let mut host = Host::new(compacting_config());
+    let mut host = Host::new(quick_config());
     host.add_topic("orders", 1, &[&EAGER[..], &[("max.message.bytes", "100000000")]].concat());
     // That is more than half of what a copy may grow by.
     let large = format!("large={}", "v".repeat(64 << 20));

@@ -17,6 +17,7 @@ mod checkpoints;
 mod client;
 mod compaction;
 mod compaction_costs;
+mod compaction_upgrades;
 mod connections;
 mod coordinator_client;
 mod copies;

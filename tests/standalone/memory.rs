@@ -3,8 +3,8 @@
 //! They have some room, since the sizes of types depend on the compiler and the features.
 
 use crate::client::{PRODUCE, batch, produced};
-use crate::compaction::{compacting_config, keyed, read_from};
-use crate::copies::{CHECK_INTERVAL_MS, produce_all};
+use crate::compaction::{keyed, read_from};
+use crate::copies::{CHECK_INTERVAL_MS, produce_all, quick_config};
 use crate::host::{Host, config};
 use allocation_counter::measure;
 
@@ -61,7 +61,7 @@ fn a_batch_with_a_put_of_its_own_takes_at_most_its_bytes() {
 #[test]
 fn a_compacted_transaction_takes_at_most_its_bytes() {
     assert_bytes_of_each(250, |count| {
-        let mut config = compacting_config();
+        let mut config = quick_config();
         config.checkpoint_writes = 64;
         let mut host = Host::new(config);
         host.add_topic("orders", 1, &[("cleanup.policy", "compact"), ("segment.ms", "1")]);

@@ -1,7 +1,7 @@
 //! The rebuilding of the index from the journal.
 
 use crate::client::{LIST_OFFSETS, PRODUCE, batch, error, list_offsets, produce};
-use crate::compaction::{EAGER, abort_an_update, compacting_config, keyed, read_from};
+use crate::compaction::{EAGER, abort_an_update, keyed, read_from};
 use crate::copies::{
     CHECK_INTERVAL_MS, REST_MS, damage_value, kept, objects_with, produce_all, quick_config,
     stores_during, write_mixed,
@@ -56,7 +56,7 @@ fn a_rebuilt_object_is_stored_again() {
 
 #[test]
 fn a_rebuild_lists_nothing_that_was_deleted_moved_or_compacted() {
-    let mut config = compacting_config();
+    let mut config = quick_config();
     config.write_bytes_max = 5_000;
     let mut host = Host::new(config);
     host.add_topic("orders", 1, &EAGER);
@@ -186,7 +186,7 @@ fn the_source_of_a_lost_copy_stays_until_its_records_are_deleted() {
 
 #[test]
 fn a_compacted_batch_does_not_return_when_its_replacement_is_lost() {
-    let mut host = Host::new(compacting_config());
+    let mut host = Host::new(quick_config());
     host.add_topic("orders", 1, &EAGER);
     host.add_topic("kept", 1, &[]);
     let header = BatchHeader::new(host.clock.timestamp());
@@ -204,7 +204,6 @@ fn a_compacted_batch_does_not_return_when_its_replacement_is_lost() {
     let mut host = rebuild(without_index(&host.store));
     assert_eq!(host.fetch("orders", 0, 0), Err(ErrorCode::CorruptMessage));
     // Compaction does not take the lost batches for a gap of its own.
-    host.config.compacts_topics = true;
     host.reload();
     host.produce("orders", 0, keyed(header, &["c=1"])).unwrap();
     host.advance(REST_MS);

@@ -123,9 +123,11 @@ fn a_start_does_not_count_anew_from_a_write_time_in_the_future() {
 
 #[test]
 fn a_write_time_in_the_future_costs_nothing_while_no_limit_counts_from_it() {
-    // This host compacts no topic.
     for policy in ["compact", "delete"] {
+        // A store of an earlier release compacts no topic.
         let mut host = start(&[("cleanup.policy", policy)]);
+        host.store.values_mut().for_each(|object| *object = as_version_2(object));
+        host.reload();
         host.clock.set_timestamp(Timestamp::from_millis(2 * START_MS));
         produce_at(&mut host, &[START_MS]);
         host.clock.set_timestamp(Timestamp::from_millis(START_MS));
@@ -180,12 +182,15 @@ fn a_batch_of_0_1_2_that_the_load_has_replayed_is_not_read_for_its_time() {
     assert!(*names.max().unwrap() < first_replayed);
 }
 
-/// A write as 0.1.3 has stored it, whose header does not end with a time.
+/// A write as 0.1.3 has stored it, whose header does not end with a time, nor with whether it compacts.
 fn as_version_2(object: &[u8]) -> Bytes {
     const TIME_BYTES: usize = 6;
+    const FENCE: u8 = 1;
     let length = u32::from_be_bytes(object[10..14].try_into().unwrap()) as usize;
     let (header, body) = object[14..].split_at(length);
-    let header = &header[..length - TIME_BYTES];
+    // The kind, the number, the epoch and the first write that was not stored come before the type.
+    let is_fence = header.split_inclusive(|byte| *byte < 0x80).nth(4) == Some(&[FENCE]);
+    let header = &header[..length - TIME_BYTES - usize::from(is_fence)];
     let checked = [&u32::try_from(header.len()).unwrap().to_be_bytes(), header].concat();
     [&b"KCDL\0\x02"[..], &crc32c::crc32c(&checked).to_be_bytes(), &checked, body].concat().into()
 }

@@ -1,4 +1,4 @@
-//! The upgrade of the stores that 0.1.2 and 0.1.3 wrote, in the format versions 1 and 2.
+//! The upgrade of the stores that 0.1.2, 0.1.3 and 0.1.15 wrote, in the format versions 1 to 3.
 
 use crate::client::{FETCH, batch, fetch};
 use crate::host::{Host, Store, config, execute};
@@ -11,6 +11,7 @@ use std::fs;
 const DIRECTORIES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/directories");
 pub(crate) const VERSION_1: &str = "diskless";
 pub(crate) const VERSION_2: &str = "standalone/diskless";
+pub(crate) const VERSION_3: &str = "policy/version_3";
 /// Each round has a checkpoint, so the last ones no longer need those of the earlier release.
 const ROUNDS: usize = 3;
 
@@ -65,7 +66,7 @@ fn with_frequent_checkpoints() -> BrokerConfig {
 /// many storage requests each change was acknowledged. The change n sets `segment.ms` to n.
 fn upgrade(store: Store, topic: &str) -> (Host, Vec<usize>) {
     let mut host = Host::open(with_frequent_checkpoints(), store).unwrap();
-    host.add_topic("filler", 1, &[]);
+    host.add_topic("ballast", 1, &[]);
     let mut acknowledged = Vec::new();
     for round in 1..=ROUNDS {
         let client = host.connect();
@@ -76,7 +77,7 @@ fn upgrade(store: Store, topic: &str) -> (Host, Vec<usize>) {
         }
         acknowledged.push(host.requests.len());
         assert_eq!(host.response(pending).responses[0].error_code, 0);
-        host.produce("filler", 0, batch(&[&"x".repeat(100_000)])).unwrap();
+        host.produce("ballast", 0, batch(&[&"x".repeat(100_000)])).unwrap();
     }
     (host, acknowledged)
 }
@@ -112,7 +113,7 @@ fn a_crash_after_any_storage_request_of_an_upgrade_loses_nothing() {
 /// Whichever of its own checkpoints it starts from, its replay reaches the fence.
 #[test]
 fn the_first_object_of_an_upgrade_is_a_fence_of_the_new_version_that_stays() {
-    for directory in [VERSION_1, VERSION_2] {
+    for directory in [VERSION_1, VERSION_2, VERSION_3] {
         let store = released_store(directory);
         let topic = topics(&mut Host::open(config(), store.clone()).unwrap()).remove(0).0;
         let (host, _) = upgrade(store.clone(), &topic);
@@ -126,6 +127,6 @@ fn the_first_object_of_an_upgrade_is_a_fence_of_the_new_version_that_stays() {
             StorageRequest::Create { buffers, .. } => Some(version(&buffers.concat())),
             _ => None,
         });
-        assert_eq!(versions.collect::<BTreeSet<_>>(), [3].into());
+        assert_eq!(versions.collect::<BTreeSet<_>>(), [4].into());
     }
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::cleaned::Cleaned;
 use super::format::{
     Damage, Kind, LogKey, Object, Sealer, TopicChange, array, ensure, number, put_number,
+    read_compacts,
 };
 use super::journal::Position;
 use super::logs::Logs;
@@ -240,7 +241,7 @@ pub(super) struct Encoder {
     topics: Section,
     logs: Section,
     index: Vec<u8>,
-    /// What format version 3 has added to the index.
+    /// What the format versions 3 and 4 have added at the end.
     details: Vec<u8>,
     /// How many coordinators' logs are encoded, and the next one.
     encoded_coordinators: usize,
@@ -267,6 +268,7 @@ impl Encoder {
         for fence in &logs.fences {
             put_number(*fence, &mut details);
         }
+        details.push(logs.compacts.into());
         let topics = logs.image.topics().map(|topic| (topic.id(), topic.partition_count()));
         Self {
             number: logs.next_write,
@@ -418,6 +420,7 @@ pub(super) fn restore(logs: &mut Logs, reader: &mut Reader<'_>) -> Result<Restor
         restored.tail.read_details(reader)?;
         logs.cleaned = Cleaned::decode(reader)?;
         logs.fences = array(reader, number)?;
+        logs.compacts = read_compacts(reader)?;
     }
     ensure(reader.len() == 0, "bytes follow its end")?;
     Ok(restored)

@@ -9,12 +9,13 @@
 //! header:     kind: int8, number, and one of:
 //! write:      epoch, first write that was not stored, 0, [log, base offset, batches],
 //!             [change]; time
-//! fence:      epoch, its own number, 1, cluster id, nonce: 16 bytes; time
+//! fence:      epoch, its own number, 1, cluster id, nonce: 16 bytes; time; compacts: int8
 //! copy:       epoch, first write that was not stored, 2, rows, times, [range], time
 //! index:      rows; details
 //! checkpoint: epoch, cluster id, [change], [log, bytes of a PendingCheckpoint],
 //!             [index, write after its last], rows, least end of a replay,
-//!             [gap to an obsolete write]; time of the upgrade, details, [cleaned], [fence]
+//!             [gap to an obsolete write]; time of the upgrade, details, [cleaned], [fence];
+//!             compacts: int8
 //! log:        0 for groups | 1 for transactions | 2, topic id, partition
 //! change:     0, topic id, name, partitions, [config, value] | 1, topic id, partitions
 //!             | 2, topic id | 3, topic id, partition, start offset
@@ -33,8 +34,8 @@
 //! their own checksums do not cover. The rows of a copy are in the order of its body, and have 0 for the write
 //! and the position. A row with the size 0 has no batch: compaction has removed its offsets.
 //!
-//! This is version 3. It only adds to version 2, which lacks copies, the change 4 and all that follows a
-//! semicolon, so the same code reads both.
+//! This is version 4. Version 3 lacks `compacts`, which then counts as 0. Version 2 also lacks copies, the
+//! change 4 and all that follows a semicolon. So the same code reads all three.
 //! [`version_1`](super::version_1) reads the format before these. A broker gives its own version to each
 //! object, also to its fence. A broker of an earlier release can therefore replay nothing beyond that fence.
 
@@ -59,7 +60,7 @@ use crate::metadata::ImageError;
 use crate::topic::{TopicId, TopicIdPartition, TopicName};
 
 const MAGIC: &[u8; 4] = b"KCDL";
-const VERSION: u16 = 3;
+const VERSION: u16 = 4;
 const CHECKSUM_POSITION: usize = 6;
 const LENGTH_POSITION: usize = 10;
 
@@ -473,6 +474,8 @@ pub(super) enum WriteContent {
     Fence {
         cluster_id: String,
         nonce: u128,
+        /// Whether the store compacts from here on.
+        compacts: bool,
     },
     Copy(Copied),
 }
@@ -503,7 +506,7 @@ impl WriteHeader {
                     change.encode(out);
                 }
             }
-            WriteContent::Fence { cluster_id, nonce } => {
+            WriteContent::Fence { cluster_id, nonce, .. } => {
                 out.push(1);
                 put_compact_string(Some(cluster_id), out);
                 out.extend(nonce.to_be_bytes());
@@ -514,6 +517,9 @@ impl WriteHeader {
             }
         }
         put_varlong(self.time, out);
+        if let WriteContent::Fence { compacts, .. } = self.content {
+            out.push(compacts.into());
+        }
         seal(Object(Kind::Write, number), out, spare_bytes)
     }
 
@@ -530,7 +536,7 @@ impl WriteHeader {
         };
         let epoch = number(reader)?;
         let first_unstored = number(reader)?;
-        let content = match reader.int8("content")? {
+        let mut content = match reader.int8("content")? {
             0 => WriteContent::Batches {
                 runs: array(reader, run)?,
                 changes: array(reader, TopicChange::decode)?,
@@ -538,13 +544,22 @@ impl WriteHeader {
             1 => WriteContent::Fence {
                 cluster_id: reader.compact_string("cluster id")?.into(),
                 nonce: u128::from_be_bytes(reader.array("nonce")?),
+                compacts: false,
             },
             2 => WriteContent::Copy(Copied::decode(reader)?),
             _ => return Err("it is an unknown kind of write".into()),
         };
         let time = if reader.len() == 0 { NO_WRITE_TIME } else { number(reader)? };
+        if let WriteContent::Fence { compacts, .. } = &mut content {
+            *compacts = read_compacts(reader)?;
+        }
         Ok(Self { epoch, first_unstored, time, content })
     }
+}
+
+/// Reads the last field of a fence or a checkpoint. A store without it may have been promised all its records.
+pub(super) fn read_compacts(reader: &mut Reader<'_>) -> Result<bool, Damage> {
+    Ok(reader.len() > 0 && reader.int8("compacts")? != 0)
 }
 
 #[cfg(test)]

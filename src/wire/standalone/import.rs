@@ -50,11 +50,13 @@ pub struct Import {
 
 impl Import {
     /// Begins an import. No producer id from `next_producer_id` on may have been issued. Retention by time
-    /// takes `now` for the time at which each batch was written.
+    /// takes `now` for the time at which each batch was written. Like any new store, the result
+    /// [compacts](super#compaction) the topics that have that policy.
     pub fn new(cluster_id: &str, next_producer_id: i64, now: Timestamp) -> Self {
         let mut logs = Logs::new(&BrokerConfig::new("", 0));
         logs.cluster_id = cluster_id.into();
         logs.upgrade_time = Some(now);
+        logs.compacts = true;
         // The ids of the next epoch begin at this one times 2^32.
         logs.epoch = i32::try_from(next_producer_id >> 32).unwrap_or(0).max(0).saturating_add(1);
         Self { logs, objects: Vec::new(), now, error: None }

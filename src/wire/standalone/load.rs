@@ -51,6 +51,7 @@ enum Step {
         epoch: i32,
         cluster_id: String,
         time: i64,
+        compacts: bool,
         /// If the name of the first fence is taken, the load replays that object even if it has the same
         /// bytes: a broker with the same random numbers may have stored it. Later fences are compared,
         /// or a storage that reports a conflict with its own retry could keep the load from ending.
@@ -278,11 +279,11 @@ impl Broker {
                 replayed.map_err(|damage| damage.of(&write))?;
                 self.list_journal(load);
             }
-            Step::Fence { epoch, cluster_id, time, .. } if is_done => {
+            Step::Fence { epoch, cluster_id, time, compacts, .. } if is_done => {
                 if self.logs.cluster_id.is_empty() {
                     info!(%cluster_id, "the storage is empty, so the broker creates a new cluster");
                 }
-                self.logs.add_fence(epoch, cluster_id, time);
+                self.logs.add_fence(epoch, cluster_id, time, compacts);
                 let request = StorageRequest::list(Kind::Checkpoint, 0);
                 load.request(Step::VerifyFence, request, &mut self.storage);
             }
@@ -472,10 +473,14 @@ impl Broker {
         let clocks = u128::from(self.time.as_millis().cast_unsigned()) << 64
             | u128::from(self.now.as_millis().cast_unsigned());
         let nonce = random_id(&mut *self.random) ^ clocks;
-        let content = WriteContent::Fence { cluster_id: cluster_id.clone(), nonce };
+        // Releases with an earlier format have promised to keep all records, unless their host asked otherwise.
+        let is_new = self.logs.cluster_id.is_empty();
+        let compacts = is_new || self.logs.compacts || self.config.compacts_topics;
+        let content = WriteContent::Fence { cluster_id: cluster_id.clone(), nonce, compacts };
         let time = self.time.as_millis();
         let fence = WriteHeader { epoch, first_unstored: number, time, content }.encode(number, 0);
-        let step = Step::Fence { epoch, cluster_id, time, is_first: load.fence.1.is_empty() };
+        let step =
+            Step::Fence { epoch, cluster_id, time, compacts, is_first: load.fence.1.is_empty() };
         load.fence = (number, fence.into());
         load.request(step, load.fence_request(), &mut self.storage);
         Ok(())
@@ -513,6 +518,7 @@ impl Broker {
             checkpoint = load.loaded,
             "the broker has loaded its state"
         );
+        self.warn_if_not_compacting();
         self.outputs.push_back(Output::Ready);
         Ok(())
     }

@@ -93,6 +93,9 @@ pub(super) struct Logs {
     pub(super) fences: Vec<u64>,
     /// The time of the first fence with the format version 3. The batches before it have no write time.
     pub(super) upgrade_time: Option<Timestamp>,
+    /// Whether topics are compacted. False in a store that an earlier format has begun, until its host
+    /// allows it. It never becomes false again.
+    pub(super) compacts: bool,
     /// All writes below it are stored and applied.
     pub(super) next_write: u64,
     pub(super) topic_defaults: BTreeMap<String, String>,
@@ -120,6 +123,7 @@ impl Logs {
             epoch: 0,
             fences: Vec::new(),
             upgrade_time: None,
+            compacts: false,
             next_write: 1,
             topic_defaults: config.effective_topic_defaults(),
             producers,
@@ -328,9 +332,9 @@ impl Logs {
     ) -> Result<(), Damage> {
         let is_current = header.epoch == self.epoch && self.epoch > 0;
         let (runs, changes) = match header.content {
-            WriteContent::Fence { cluster_id, .. } => {
+            WriteContent::Fence { cluster_id, compacts, .. } => {
                 ensure(header.epoch > self.epoch && body.is_empty(), "it is a stale fence")?;
-                self.add_fence(header.epoch, cluster_id, header.time);
+                self.add_fence(header.epoch, cluster_id, header.time, compacts);
                 return Ok(());
             }
             _ if !is_current => return Err("a fenced broker has written it".into()),
@@ -361,7 +365,7 @@ impl Logs {
 
     /// Applies a fence at `next_write`. It never becomes obsolete: with its name free, the fenced broker's
     /// write would succeed, and be acknowledged.
-    pub(super) fn add_fence(&mut self, epoch: i32, cluster_id: String, time: i64) {
+    pub(super) fn add_fence(&mut self, epoch: i32, cluster_id: String, time: i64, compacts: bool) {
         let next_write = self.next_write + u64::from(MAX_WRITES_IN_FLIGHT);
         if self.epoch > 0 {
             // These writes of the fenced broker may arrive at any time, and never count.
@@ -373,6 +377,7 @@ impl Logs {
         self.next_write = next_write;
         self.epoch = epoch;
         self.cluster_id = cluster_id;
+        self.compacts |= compacts;
         if time != NO_WRITE_TIME {
             self.upgrade_time.get_or_insert_with(|| Timestamp::from_millis(time));
         }

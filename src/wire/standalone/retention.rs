@@ -110,7 +110,7 @@ impl Broker {
                 self.planned.queued_configs(id).map_or(topic.log_config, |it| it.log_config);
             let has_limit = config.retention_ms.is_some() || config.retention_bytes.is_some();
             let has_retention = config.delete && has_limit;
-            let compacts = config.compact && self.config.compacts_topics;
+            let compacts = config.compact && self.logs.compacts;
             let partition = topic.partitions.get_mut(cursor.partition.unsigned_abs() as usize);
             let partition = partition.filter(|_| has_retention || compacts || visits_all);
             let Some(Partition { log, index }) = partition else {

@@ -227,7 +227,11 @@ def in_memory(run_scenario, commands, record, program):
             on_standalone(run_scenario, commands, example)
     if is_example and {JAVA, CONFLUENT, KAFKA_PYTHON, KAFKA_GO} <= commands.keys():
         diskless_node = partial(standalone.Example, "diskless")
-        run_scenario("diskless-empty-markers", stale_offsets.empty_markers, flags=["--compact"], start=diskless_node)
+        run_scenario("diskless-empty-markers", stale_offsets.empty_markers, start=diskless_node)
+    if is_example and KAFKA_GO in commands:
+        run_scenario(
+            "diskless-empty-last-batch", stale_offsets.last_batch, start=partial(standalone.Example, "diskless")
+        )
     if is_example and JAVA in kinds:
         run_scenario("test-broker-faults", in_process.faults, start=in_process.TestBroker)
         login = in_process.USER, in_process.PASSWORD
@@ -332,7 +336,7 @@ def with_files(run_scenario, kinds, options, program):
             run_scenario("diskless-directory", transform.transform, transformers, start=on_directory)
             if JAVA in kinds:
                 run_scenario("diskless-retention", operator_tools.retention, start=on_directory)
-                run_scenario("diskless-compaction", word_count.compaction, flags=["--compact"], start=on_directory)
+                run_scenario("diskless-compaction", word_count.compaction, start=on_directory)
             run_scenario("diskless-s3", diskless.takeovers, transformers, start=on_s3)
             run_scenario("refusals-diskless", refusals.of_diskless, transformers, start=holding)
     if is_example and JAVA in kinds and CONFLUENT in kinds:

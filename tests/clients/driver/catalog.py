@@ -82,6 +82,7 @@ DESCRIPTIONS: Descriptions = {
     "diskless-retention": operator_tools.retention,
     "diskless-compaction": word_count.compaction,
     "diskless-empty-markers": stale_offsets.empty_markers,
+    "diskless-empty-last-batch": stale_offsets.last_batch,
     "diskless-s3": diskless.takeovers,
     "refusals-node": refusals.of_single_node,
     "refusals-cluster": refusals.of_cluster,

@@ -9,7 +9,7 @@ minutes is uneven too: a new broker deletes nothing before its first checkpoint.
 `tests/clients/.work/soak`.
 
 A run with `--streams` has the same store, failed puts, lost responses, takeovers and check of the store's size. The
-broker has `--compact` and no retention of its own. One instance of a word count (`Words.java`) runs with
+broker has no retention of its own. One instance of a word count (`Words.java`) runs with
 `exactly_once_v2` and without a cache, so each update of a count is a record of its changelog and of its output.
 
 Each line of the input counts a fruit and a number, or deletes a number's count. The changelog and the output are
@@ -29,9 +29,6 @@ shows in its next update. The run checks the following:
 - `kafka-topics` shows a retention, or compaction with that `delete.retention.ms`, for each topic.
 - Each record of the busy topic is delivered and read. Its Java consumer has the default configs, so it may read the
   last seconds again after a takeover.
-
-Without `--compact` on the broker, the restores read every record, and both the objects and the bytes fail the check of
-the size within five minutes.
 """
 
 import argparse
@@ -285,7 +282,7 @@ def main() -> int:
     program = Path(shutil.copy(program, logs))
     try:
         commands = {kind: kind.install() for kind in ([JAVA] if options.streams else [JAVA, CONFLUENT])}
-        flags = ["--compact"] if options.streams else ["--retention-ms", f"{options.retention * 1000}"]
+        flags = [] if options.streams else ["--retention-ms", f"{options.retention * 1000}"]
         brokers = Brokers(program, logs / "broker.log", *flags, on_s3=True)
         launcher = Launcher("soak", commands, brokers.address, logs)
         if options.streams:

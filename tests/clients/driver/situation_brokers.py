@@ -106,7 +106,7 @@ def node(broker: str, program: Path | None, log: Path) -> Node:
         return Node(KafkaNode(data, log, *CONFIGS, *KAFKA_CONFIGS, options=KAFKA_OPTIONS))
     if broker == EXAMPLE:
         return Node(Broker(program, log, f"--data-dir={data}", *CONFIGS))
-    return Node(standalone.Example(DISKLESS, log, "--compact"))
+    return Node(standalone.Example(DISKLESS, log))
 
 
 class Replicas(Brokers):

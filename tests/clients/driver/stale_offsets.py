@@ -1,9 +1,9 @@
-"""Consumers of the whole broker at offsets whose records are gone: in a deleted topic, and at emptied markers."""
+"""Consumers of the whole broker at offsets whose records are gone: in a deleted topic, and at emptied batches."""
 
 import diskless
 import stored
 from applications import Variant
-from client import Client
+from client import Client, Failed
 from consumer_situations import SEGMENTS, write
 from kinds import JAVA, KAFKA_GO, KAFKA_PYTHON
 from launcher import Launcher
@@ -71,6 +71,31 @@ def empty_markers(report: Report, example: Example, launcher: Launcher) -> None:
     application.require("reads the last record", lambda: 2 in application.read)
     is_exact = set(application.read) == {0, 1, 2} and not application.errors
     report.check("kafka-go reads each key", is_exact, (application.read, application.errors))
+
+
+def last_batch(report: Report, example: Example, launcher: Launcher) -> None:
+    """A topic gets the policy `compact` when its last record has no key. kafka-go reads no record twice."""
+    topic = "keyless"
+    stored.create(example.address, topic, SEGMENTS)
+
+    def produce(key: bytes | None, number: int) -> None:
+        error, _ = stored.produce(example.address, topic, stored.batch_of(key, number.to_bytes(4, "big")))
+        if error:
+            raise Failed(f"the record {number} has got the error {error}")
+
+    for number, key in enumerate((b"a", b"a", b"b", None)):
+        produce(key, number)
+    stored.set_config(example.address, topic, "cleanup.policy", "compact")
+    diskless.wait("the topic is compacted", lambda: stored.count(example.address, topic) < 4)
+
+    application = launcher.application(Variant(KAFKA_GO), topic=topic)
+    application.subscribe()
+    # A reader that starts again gets a record twice in place of the last one.
+    application.require("reads three records", lambda: len(application.read) >= 3)
+    produce(b"c", 4)
+    application.require("reads the next record", lambda: 4 in application.read)
+    is_exact = application.read == [1, 2, 3, 4] and not application.errors
+    report.check("kafka-go reads each record once", is_exact, (application.read[:10], application.errors))
 
 
 def _leave_markers(client: Client, topic: str) -> None:

@@ -240,8 +240,13 @@ def _produce_request(topic: str, batch: bytes, acks: int) -> bytes:
 
 @cache
 def _batch(size: int) -> bytes:
-    """A batch without a producer id. Its one record has a value of this size."""
-    record = bytes([0, 0, 0, 1]) + _varint(size) + bytes(size + 1)
+    return batch_of(None, bytes(size))
+
+
+def batch_of(key: bytes | None, value: bytes) -> bytes:
+    """A batch without a producer id, and with one record."""
+    encoded_key = bytes([1]) if key is None else _varint(len(key)) + key
+    record = bytes(3) + encoded_key + _varint(len(value)) + value + bytes(1)
     now = int(time.time() * 1000)
     checked = pack(">hiqqqhii", 0, 0, now, now, -1, -1, -1, 1) + _varint(len(record)) + record
     return pack(">qiibI", 0, calcsize(">ibI") + len(checked), -1, 2, _crc32c(checked)) + checked

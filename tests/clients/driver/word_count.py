@@ -199,7 +199,7 @@ def create_topic(tools: Tools, topic: str, partitions: int, *configs: str) -> No
 
 
 def compaction(report: Report, brokers: diskless.Brokers, launcher: Launcher) -> None:
-    """`diskless` has `--compact`, and compacts the changelog of the word count of `diskless-soak --streams`. After a
+    """`diskless` compacts the changelog of the word count of `diskless-soak --streams`. After a
     takeover, the application is killed and restored once. So the restore reads what compaction has stored.
     """
     # With this config a few batches are enough for a round.

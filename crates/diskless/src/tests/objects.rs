@@ -23,7 +23,7 @@ pub(super) fn number(name: &str) -> u64 {
 /// Whether an object of the journal is a fence of the current format version.
 pub(super) fn is_fence(object: &[u8]) -> bool {
     // The frame and the kind are followed by three varints, and then by the kind of write.
-    let Some(header) = object.get(15..).filter(|_| object.starts_with(b"KCDL\0\x03")) else {
+    let Some(header) = object.get(15..).filter(|_| object.starts_with(b"KCDL\0\x04")) else {
         return false;
     };
     header.split_inclusive(|byte| *byte < 0x80).nth(3) == Some(&[1])
