@@ -3,7 +3,9 @@
 use crate::client::{PRODUCE, batch, metadata, produce, produced};
 use crate::events::events;
 use crate::host::{Host, START_MS, Store, config, execute};
-use kafka_coordination::wire::standalone::{Broker, BrokerError, StorageRequest, StorageResponse};
+use kafka_coordination::wire::standalone::{
+    Broker, BrokerConfig, BrokerError, StorageRequest, StorageResponse,
+};
 use kafka_coordination::{ManualClock, SeededRandom, Timestamp};
 use std::collections::BTreeSet;
 
@@ -179,6 +181,15 @@ fn a_former_broker_without_writes_stops_at_its_next_check_of_the_fence() {
     assert_eq!(old.requests.len(), 12);
     old.store = Host::open(config, old.store.clone()).unwrap().store;
     assert_eq!(old.try_advance(4_999), Ok(()));
+    assert_eq!(old.try_advance(1), Err(BrokerError::Fenced));
+}
+
+#[test]
+fn by_default_a_former_broker_stops_within_thirty_seconds() {
+    let config = BrokerConfig::new("localhost", 9092);
+    let mut old = Host::with_orders(config.clone());
+    old.store = Host::open(config, old.store.clone()).unwrap().store;
+    assert_eq!(old.try_advance(29_999), Ok(()));
     assert_eq!(old.try_advance(1), Err(BrokerError::Fenced));
 }
 
