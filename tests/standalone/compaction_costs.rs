@@ -402,8 +402,7 @@ fn a_batch_that_the_cleaner_cannot_decode_is_tried_once_a_day() {
     let mut import = Import::new("cluster", 0, Timestamp::from_millis(0));
     import.add_topic("orders", TopicId::from_u128(7), 1, EAGER).unwrap();
     import.add_batches(&TopicPartition::new("orders", 0), &garbage).unwrap();
-    let mut config = config();
-    let mut host = Host::open(config, import.finish().unwrap().into_iter().collect()).unwrap();
+    let mut host = Host::open(config(), import.finish().unwrap().into_iter().collect()).unwrap();
     let events = events(|| host.advance(HOUR_MS));
     assert!(events.iter().any(|it| it.contains("failed_offset=0 ")), "{events:?}");
     for (hours, is_tried) in [(22, false), (2, true)] {
