@@ -47,7 +47,7 @@ pub struct ConsumerHeartbeat<'a> {
     pub version: i16,
 }
 
-/// A subscribed topic regex. The crate has no regex engine: the host compiles the pattern with RE2
+/// A subscribed topic regex. `group` has no regex engine: the host compiles the pattern with RE2
 /// syntax, and matches whole topic names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the inputs of a pure function")]
