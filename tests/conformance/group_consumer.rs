@@ -7,7 +7,7 @@ mod state;
 mod values;
 
 use crate::fields::{Fields, integer};
-use crate::group_deviations::{OutputPair, clear_empty_times, compare_or_pin};
+use crate::group_deviations::{OutputPair, clear_empty_times, compare_or_pin, expect_rejoin};
 use crate::group_driver::FixedUuidRandom;
 use crate::group_records;
 use crate::image::topic_id;
@@ -16,9 +16,9 @@ use crate::runner::{Outcome, VectorSuite};
 use crate::transaction_records::hex;
 use crate::value::from_hex;
 use kafka_coordination::group::{
-    ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupConfig, GroupCoordinator,
-    GroupEnv, GroupOutput, GroupResponse, GroupSettings, GroupWrite, LeaveGroup, LeavingMember,
-    OwnedPartition, ResolvedExpressions, TopicExpression, may_commit,
+    ClassicGroupState, ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupConfig,
+    GroupCoordinator, GroupEnv, GroupOutput, GroupResponse, GroupSettings, GroupWrite, LeaveGroup,
+    LeavingMember, OwnedPartition, ResolvedExpressions, TopicExpression, may_commit,
 };
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId, TopicIdPartition};
@@ -171,6 +171,12 @@ impl Replay {
                 *message = Value::from(!message.is_null());
             }
             outputs.push(("response", expected, self.with_scenario_ids(&response)));
+            expect_rejoin(
+                step.value("request")?,
+                self.coordinator.inspect().classic(),
+                |it| it.state == ClassicGroupState::Empty || it.protocol_type == Some("consumer"),
+                &mut outputs,
+            );
         }
         let expected = expect.find("records").and_then(Value::as_array);
         let expected = expected.into_iter().flatten();

@@ -6,6 +6,7 @@ use crate::group_consumer::Record;
 use crate::group_driver::Driver;
 use crate::pins;
 use crate::value::from_hex;
+use kafka_coordination::ErrorCode;
 use kafka_coordination::group::protocol::{
     Assignment, Subscription, TopicPartitions, subscribed_topics,
 };
@@ -218,6 +219,24 @@ pub(crate) fn array_items(list: &Value) -> impl Iterator<Item = &Value> {
 
 /// One output of a step: its name, the expected value and the actual value.
 pub(crate) type OutputPair = (&'static str, Value, Value);
+
+/// Expects `UNKNOWN_MEMBER_ID` in place of Kafka's `GROUP_ID_NOT_FOUND` for a heartbeat with a member
+/// epoch, if `may_join` the classic group that has the request's group id.
+pub(crate) fn expect_rejoin<'a>(
+    request: &Value,
+    mut groups: impl Iterator<Item = InspectedClassicGroup<'a>>,
+    may_join: impl Fn(&InspectedClassicGroup<'a>) -> bool,
+    outputs: &mut [OutputPair],
+) {
+    if let Some((_, expected, _)) = outputs.iter_mut().find(|it| it.0 == "response")
+        && expected["error"] == ErrorCode::GroupIdNotFound.code()
+        && request["member_epoch"].as_i64() > Some(0)
+        && groups.any(|group| request["group_id"] == group.group_id && may_join(&group))
+    {
+        pins::report_deviation("removed_member_of_classic_group");
+        expected["error"] = ErrorCode::UnknownMemberId.code().into();
+    }
+}
 
 /// Compares the outputs of a step. If they differ and `deviation` returns a name that explains the
 /// difference, the comparison with Kafka stops. From this step on, the crate's outputs are compared

@@ -9,7 +9,9 @@ mod values;
 
 use crate::fields::{Fields, check_eq};
 use crate::group_consumer::{Record, compact_log, image_delta};
-use crate::group_deviations::{OutputPair, array_items, clear_empty_times, compare_or_pin};
+use crate::group_deviations::{
+    OutputPair, array_items, clear_empty_times, compare_or_pin, expect_rejoin,
+};
 use crate::pins;
 use crate::runner::{Outcome, VectorSuite};
 use crate::transaction_records::hex;
@@ -18,7 +20,8 @@ use config::{AssignorCalls, config_of, overrides_of};
 use deviations::Repetitions;
 use kafka_coordination::group::streams::{DescriptionEpochs, StreamsSettings};
 use kafka_coordination::group::{
-    GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput, GroupResponse, GroupWrite,
+    ClassicGroupState, GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput,
+    GroupResponse, GroupWrite,
 };
 use kafka_coordination::group_record::{GroupRecordError, StreamsGroupRecord};
 use kafka_coordination::metadata::ClusterImage;
@@ -120,6 +123,12 @@ impl Replay {
         let deviation = self.possible_deviation(step);
         let mut outputs = self.step(step)?;
         self.repetitions.apply(step, &mut outputs);
+        expect_rejoin(
+            &step["request"],
+            self.coordinator.inspect().classic(),
+            |it| it.state == ClassicGroupState::Empty,
+            &mut outputs,
+        );
         compare_or_pin(&outputs, || deviation)
     }
 

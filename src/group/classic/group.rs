@@ -1,6 +1,5 @@
 //! A classic group, its memory accounting, and the handle through which operations change it.
 
-use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -88,10 +87,7 @@ pub(in crate::group) struct ClassicGroup {
     pub(super) initial_delay: Option<InitialDelay>,
     /// Set from a downgrade until the next generation begins.
     pub(in crate::group) downgrade: Option<Downgrade>,
-    /// The sorted ids of the consumer protocol members whose removal downgraded the group. They did
-    /// not leave voluntarily, so they may still send heartbeats.
-    pub(in crate::group) fenced_consumers: Box<[Box<str>]>,
-    /// The heap size of `topics`, `fenced_consumers` and the assignments, from `recompute_bytes`.
+    /// The heap size of `topics` and the assignments, from `recompute_bytes`.
     pub(super) generation_bytes: usize,
     /// The mean size of a member's assignment, to estimate whether a new member fits. Set when the
     /// group's record exceeds a batch, and cleared when the group becomes empty. Not persisted.
@@ -124,7 +120,6 @@ impl ClassicGroup {
             initial_delay: None,
             is_writing_assignments: false,
             downgrade: None,
-            fenced_consumers: Box::default(),
             generation_bytes: 0,
             oversized_assignment_bytes: None,
         }
@@ -146,11 +141,6 @@ impl ClassicGroup {
             || self.members.iter().all(|(_, _, member)| member.synced_assignment.is_none())
     }
 
-    /// Whether this consumer protocol member was fenced by the removal that downgraded the group.
-    pub(in crate::group) fn has_fenced(&self, member_id: &str) -> bool {
-        self.fenced_consumers.binary_search_by(|id| (**id).cmp(member_id)).is_ok()
-    }
-
     #[inline]
     pub(in crate::group) fn has_protocol_type(&self, protocol_type: &str) -> bool {
         self.protocol_type.as_deref() == Some(protocol_type)
@@ -170,9 +160,7 @@ impl ClassicGroup {
             let lengths = [member.assignment.len(), member.next_assignment.len(), synced];
             lengths.into_iter().map(heap::bytes).sum::<usize>()
         });
-        let fenced =
-            self.fenced_consumers.iter().map(|id| size_of_val(id) + heap::allocation(id.len()));
-        self.generation_bytes = topics + fenced.sum::<usize>() + assignments.sum::<usize>();
+        self.generation_bytes = topics + assignments.sum::<usize>();
     }
 
     /// The key of the request's sender, if it is a member or has a pending member id.

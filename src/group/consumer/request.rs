@@ -90,6 +90,7 @@ pub enum ConsumerGroupError {
     #[error("the assignor is not supported")]
     Assignor,
     /// No such group exists, or a heartbeat is for a group of another type: `GROUP_ID_NOT_FOUND`.
+    /// A removed member gets `NoMember` instead if its group is now a classic group of consumers.
     #[error("the group does not exist, or is not a consumer group")]
     NoGroup,
     /// The group to describe is not a consumer group.

@@ -182,6 +182,13 @@ impl GroupCoordinator {
                 self.replace_classic_group::<Streams>(key, id);
                 key
             }
+            // Deviation: a removed member rejoins if a classic group that has taken the id is empty.
+            // Kafka responds with `GROUP_ID_NOT_FOUND`, which is fatal.
+            Some((_, Kind::Classic(group)))
+                if heartbeat.member_epoch > JOIN_EPOCH && group.is_empty() =>
+            {
+                return Err(StreamsGroupError::UnknownMember);
+            }
             None if joins => {
                 self.quota().check(Group::new_usage(id))?;
                 self.create_group(None, id, self.new_modern::<Streams>())

@@ -19,7 +19,7 @@ use crate::group::consumer::{
     OwnedPartition, PARTITION_BYTES,
 };
 use crate::group::heap::HeapSize;
-use crate::group::modern::{Backoff, Change, GroupType, MemberState, Removal};
+use crate::group::modern::{Backoff, Change, GroupType, MemberState};
 use crate::group::protocol::{Assignment, CONSUMER, Subscription};
 use crate::group::runtime::{GroupEnv, MemberKey, TimeoutKind, Usage};
 use crate::metadata::MetadataImage;
@@ -302,23 +302,16 @@ impl ConsumerGroupMut<'_> {
     pub(in crate::group) fn downgrade_without(
         &mut self,
         leaving_members: &[MemberKey],
-        removal: Removal,
     ) -> Option<ClassicGroup> {
         let group = &*self.group;
         let non_classic = leaving_members.iter().filter_map(|&key| group.member(key));
         let non_classic = non_classic.filter(|member| member.metadata().classic.is_none());
-        if group.classic_members() + non_classic.clone().count() != group.len()
+        if group.classic_members() + non_classic.count() != group.len()
             || !self.may_downgrade(group.len() - leaving_members.len())
         {
             return None;
         }
-        let fenced = non_classic.filter(|_| removal != Removal::Left);
-        let mut fenced: Vec<_> = fenced.map(|member| member.id().into()).collect();
-        sort(&mut fenced);
-        let mut classic = self.downgrade(leaving_members, None, group.epoch());
-        classic.fenced_consumers = fenced.into();
-        classic.recompute_bytes();
-        Some(classic)
+        Some(self.downgrade(leaving_members, None, group.epoch()))
     }
 
     /// Writes the tombstones of the consumer group. Returns the stable classic group that replaces

@@ -43,8 +43,9 @@ impl<'a> Step<'a> {
                 step["protocol_name"] != group["protocol"] && was_in_consumer_group;
             has_other_protocol.then_some(("sync_crosses_downgrade", "REBALANCE_IN_PROGRESS"))
         } else if self.is_op("consumer_heartbeat") && self.has_error("GROUP_ID_NOT_FOUND") {
-            let was_fenced = step["member_epoch"].as_i64() > Some(0) && was_in_consumer_group;
-            was_fenced.then_some(("heartbeat_crosses_downgrade", "UNKNOWN_MEMBER_ID"))
+            let may_join = group["state"] == "Empty" || group["protocol_type"] == "consumer";
+            (step["member_epoch"].as_i64() > Some(0) && may_join)
+                .then_some(("heartbeat_crosses_downgrade", "UNKNOWN_MEMBER_ID"))
         } else {
             None
         }

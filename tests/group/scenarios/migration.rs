@@ -69,22 +69,94 @@ fn a_sync_that_races_with_an_upgrade_may_name_the_selected_protocol() {
     }
 }
 
+fn remove(host: &mut Host, member_id: &str) {
+    let members = &[LeavingMember { member_id, instance_id: None }];
+    host.call(|it, env| it.leave(REQUEST, &LeaveGroup { group_id: GROUP, members }, env));
+}
+
+/// Sends the next heartbeat of a member that does not know of its removal.
+fn returns(host: &mut Host, member_id: &str) -> ConsumerGroupError {
+    let heartbeat = ConsumerHeartbeat { member_epoch: 2, ..join_heartbeat(member_id, &["a"]) };
+    match host.consumer_heartbeat(&heartbeat).pop() {
+        Some(GroupResponse::ConsumerGroupHeartbeat(Err(error))) => error,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Checks that the group is classic, and that these removed members return to it, also after a
+/// load.
+fn check_rejoin(history: impl Fn(&mut Host), removed: &[&str]) {
+    for is_loaded in [false, true] {
+        let mut host = Host::new(GroupConfig::default());
+        history(&mut host);
+        if is_loaded {
+            host.reload();
+        }
+        assert_eq!(host.coordinator.inspect().classic().count(), 1);
+        for id in removed {
+            assert_eq!(returns(&mut host, id), ConsumerGroupError::NoMember, "{id} {is_loaded}");
+        }
+        if is_loaded {
+            // After the load of a downgrade, an upgrade waits until the classic members have joined.
+            host.join("i", &["a"], &[]);
+        }
+        for id in removed {
+            host.consumer_heartbeat(&join_heartbeat(id, &["a"]));
+            assert!(host.group().members.iter().any(|it| *it.member_id == **id));
+        }
+    }
+}
+
 #[test]
-fn a_consumer_whose_removal_downgrades_its_group_has_to_rejoin() {
+fn consumers_that_were_removed_in_turn_rejoin_their_downgraded_group() {
+    let history = |host: &mut Host| {
+        host.consumer_heartbeat(&join_heartbeat("first", &["a"]));
+        host.consumer_heartbeat(&join_heartbeat("last", &["a"]));
+        host.join("i", &["a"], &[]);
+        remove(host, "first");
+        remove(host, "last");
+    };
+    check_rejoin(history, &["last", "first"]);
+}
+
+#[test]
+fn a_removed_consumer_rejoins_after_a_downgrade_that_another_member_caused() {
+    let history = |host: &mut Host| {
+        host.consumer_heartbeat(&join_heartbeat("expired", &["a"]));
+        host.advance(45_001);
+        host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
+        host.join("i", &["a"], &[]);
+        let leave = ConsumerHeartbeat { member_epoch: -1, ..join_heartbeat("m", &[]) };
+        host.consumer_heartbeat(&leave);
+    };
+    check_rejoin(history, &["expired"]);
+}
+
+/// A dynamic member's first request only gets it an id, so the group has no protocol type yet.
+#[test]
+fn a_removed_consumer_rejoins_after_a_classic_member_has_taken_its_empty_group() {
+    let metadata = &subscription(&["a"], &[]);
+    let protocols = &[GroupProtocol { name: "sticky", metadata }];
+    for instance_id in [Some("i"), None] {
+        let history = |host: &mut Host| {
+            host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
+            remove(host, "m");
+            let join = JoinGroup { instance_id, ..join_request("", protocols) };
+            host.call(|it, env| it.join(REQUEST, &join, env));
+        };
+        check_rejoin(history, &["m"]);
+    }
+}
+
+#[test]
+fn a_removed_consumer_finds_no_group_if_another_protocol_type_uses_its_id() {
     let mut host = Host::new(GroupConfig::default());
     host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
-    host.join("i", &["a"], &[]);
-    let members = &[LeavingMember { member_id: "m", instance_id: None }];
-    host.call(|it, env| it.leave(REQUEST, &LeaveGroup { group_id: GROUP, members }, env));
-    for (id, error) in [("m", ConsumerGroupError::NoMember), ("x", ConsumerGroupError::NoGroup)] {
-        let responses = host.consumer_heartbeat(&ConsumerHeartbeat {
-            member_epoch: 2,
-            ..join_heartbeat(id, &["a"])
-        });
-        assert_eq!(responses, [GroupResponse::ConsumerGroupHeartbeat(Err(error))]);
-    }
-    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
-    assert_eq!(host.group().members.len(), 2);
+    remove(&mut host, "m");
+    let mut worker = Client::new("i", &["a"]);
+    worker.protocol_type = "connect";
+    worker.join(&mut host);
+    assert_eq!(returns(&mut host, "m"), ConsumerGroupError::NoGroup);
 }
 
 #[test]

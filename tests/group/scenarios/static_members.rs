@@ -237,25 +237,6 @@ fn a_member_id_from_a_rebalance_is_lost_in_a_failover_before_the_assignment() {
     assert_eq!(restarted.heartbeat(&mut host), Err(ClassicGroupError::FencedInstance));
 }
 
-/// Kafka has the same limitation.
-#[test]
-fn a_removed_consumer_finds_no_group_after_a_downgrade_that_another_member_caused() {
-    let mut host = Host::new(GroupConfig::default());
-    host.consumer_heartbeat(&join_heartbeat("expired", &["a"]));
-    host.advance(45_001);
-    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
-    host.join("i", &["a"], &[]);
-    host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..join_heartbeat("m", &[]) });
-    let responses = host.consumer_heartbeat(&ConsumerHeartbeat {
-        member_epoch: 2,
-        ..join_heartbeat("expired", &["a"])
-    });
-    assert_eq!(
-        responses,
-        [GroupResponse::ConsumerGroupHeartbeat(Err(ConsumerGroupError::NoGroup))]
-    );
-}
-
 #[test]
 fn a_sync_for_a_generation_that_a_failover_has_lost_leads_to_a_rejoin() {
     let mut host = Host::new(GroupConfig::default());

@@ -4,13 +4,13 @@ use super::{config, decode, host};
 use crate::streams_host::{
     GROUP, Host, StreamThread, config_without_delays, join, minimal_heartbeat, topology,
 };
-use kafka_coordination::group::GroupCoordinator;
 use kafka_coordination::group::assignor::AssignorError;
 use kafka_coordination::group::streams::assignor::{TaskAssignment, TaskAssignor, TaskGroupSpec};
 use kafka_coordination::group::streams::{
     StatusCode, StreamsGroupError, StreamsGroupState, StreamsHeartbeat, StreamsSettings,
     TaskOffset, assignor,
 };
+use kafka_coordination::group::{GroupCoordinator, GroupProtocol, JoinGroup};
 use kafka_coordination::group_record::{StreamsRecordValue, StreamsTopology};
 use kafka_coordination::{ErrorCode, RequestId, TopicId};
 use std::sync::Arc;
@@ -300,4 +300,36 @@ fn a_corrupt_record_is_skipped_and_the_rest_is_loaded() {
     }
     host.call(|it, env| it.loaded_at(0, 0, env));
     assert_eq!((host.describe(), host.groups.stats().skipped_records), (before, rejected));
+}
+
+#[test]
+fn a_removed_member_rejoins_once_the_classic_group_that_took_its_id_is_empty() {
+    let (mut host, topology) = (host(), topology(1));
+    let epoch = host.heartbeat(&join("m", &topology)).unwrap().member_epoch;
+    host.advance(45_001);
+    let classic = JoinGroup {
+        version: 9,
+        group_id: GROUP,
+        member_id: "",
+        instance_id: Some("i"),
+        client_id: "c",
+        client_host: "h",
+        session_timeout_ms: 10_000,
+        rebalance_timeout_ms: 10_000,
+        protocol_type: "consumer",
+        protocols: &[GroupProtocol { name: "stream", metadata: &<_>::default() }],
+    };
+    host.call(|groups, env| groups.join(RequestId(2), &classic, env));
+    // No join can succeed while the classic group has members.
+    let next = minimal_heartbeat("m", epoch);
+    assert_eq!(host.heartbeat(&next).err(), Some(StreamsGroupError::GroupNotFound));
+
+    // The generation begins, and then the session ends.
+    host.advance(3_001);
+    host.advance(10_001);
+    assert_eq!(host.heartbeat(&next).err(), Some(StreamsGroupError::UnknownMember));
+    host.reload();
+    assert_eq!(host.heartbeat(&next).err(), Some(StreamsGroupError::UnknownMember));
+    host.heartbeat(&join("m", &topology)).unwrap();
+    assert_eq!(host.describe().members.len(), 1);
 }
