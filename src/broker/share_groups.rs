@@ -46,6 +46,9 @@ impl GroupShard {
     /// `AlterShareGroupOffsets`: replaces the state of partitions of a group that is empty or
     /// missing. Each topic has partitions with their new start offsets; -1 applies
     /// `share.auto.offset.reset`. O(n log n) in the partitions of the request and of the group.
+    ///
+    /// If the share coordinator fails one partition, all get an error. Some offsets may have moved
+    /// all the same, as after a timeout, so the client has to repeat the request.
     pub fn alter_share_offsets(
         &mut self,
         request: RequestId,
@@ -69,7 +72,8 @@ impl GroupShard {
     }
 
     /// `DescribeShareGroupOffsets` for one group: the start offsets and the lag of these partitions,
-    /// or of all that have state. O(n log n) in the partitions.
+    /// or of all that have state. A partition whose state cannot be read gets that error.
+    /// O(n log n) in the partitions.
     pub fn describe_share_offsets(
         &mut self,
         request: RequestId,

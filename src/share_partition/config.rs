@@ -42,7 +42,8 @@ pub struct SharePartitionConfig {
     /// `share.partition.max.record.locks`: how far delivery may run ahead of the first unfinished
     /// offset of a partition. The default is 2,000.
     pub max_record_locks: u32,
-    /// `share.auto.offset.reset`. The default is `Latest`.
+    /// `share.auto.offset.reset`. The default is `Latest`. A group's first fetch of a partition stores
+    /// the result, so a later change applies only after a reset of the group's offsets.
     pub offset_reset: ShareOffsetReset,
     /// Whether `share.isolation.level` is `read_committed`. By default it is not.
     pub read_committed: bool,

@@ -1,8 +1,10 @@
 //! Replays `group_share` on a `GroupShard`: records, calls, responses and session timers.
 
-use crate::fields::{Fields, check_eq, integer};
+mod deviations;
+
+use crate::fields::{Fields, integer};
 use crate::image::topic_id;
-use crate::pins;
+use crate::pins::{self, check_eq};
 use crate::runner::{Outcome, VectorSuite};
 use crate::share_group_host::{Host, Record, compacted};
 use crate::transaction_records::hex;
@@ -47,8 +49,10 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         overrides: BTreeMap::new(),
         timers: BTreeMap::new(),
     };
-    for (index, step) in scenario.list("steps")?.iter().enumerate() {
-        let result = replay.step(&Fields::of(step)?);
+    let steps = scenario.list("steps")?;
+    for (index, step) in steps.iter().enumerate() {
+        let expect = deviations::expected_outputs(&steps[..=index]);
+        let result = replay.step(&Fields::of(step)?, &expect).or_else(pins::step_error);
         result.map_err(|error| format!("step {index} ({}): {error}", step["op"]))?;
     }
     Ok(Outcome::MatchesKafka)
@@ -117,7 +121,7 @@ fn borrowed<'a, T>(topics: &'a [(&str, Vec<T>)]) -> Vec<(&'a str, &'a [T])> {
 }
 
 impl Replay {
-    fn step(&mut self, step: &Fields<'_>) -> Result<(), String> {
+    fn step(&mut self, step: &Fields<'_>, expect: &Value) -> Result<(), String> {
         let (request, operation) = (RequestId(self.operations.len() as u64), step.string("op")?);
         self.operations.push(operation.into());
         self.host.now = step.integer("now_ms")?;
@@ -133,8 +137,8 @@ impl Replay {
         responses.extend(deferred.into_iter().map(|(to, it)| self.response(to, it)));
         responses.sort_by_key(|it| it["to"].as_u64());
 
-        let kafka = step.find("expect");
-        let expect = step.find("expect_fixed").or(kafka).unwrap_or(&Value::Null);
+        step.find("expect");
+        step.find("expect_fixed");
         let mut records: Vec<&Record> = self.host.records[first_record..].iter().collect();
         records.sort_by_key(|(key, _)| &key[4..][..usize::from(key[2]) << 8 | usize::from(key[3])]);
         let records = records.into_iter();
@@ -361,6 +365,9 @@ impl Replay {
         let calls = self.host.calls.drain(..).map(Call::State).chain(lookups);
         let mut calls: Vec<_> = calls.map(|call| (call.to_json(), call)).collect();
         let unmatched = |calls: &[(Value, Call)]| calls.iter().map(|it| it.0.clone()).collect();
+        if pins::has_diverged() {
+            pins::record_output("calls", Value::Array(unmatched(&calls)));
+        }
         for call in expected {
             let mut fields = call.as_object().ok_or("not a call")?.clone();
             let number = integer(&fields.remove("call").unwrap_or_default())?;

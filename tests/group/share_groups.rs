@@ -17,15 +17,13 @@
 //! 8. After an alteration that overlapped no other initialization has succeeded, the start offset is
 //!    the requested one or higher, until the next alteration or deletion.
 
-#[path = "../support/share_coordinator.rs"]
-mod share_host;
-
 use crate::client_fields;
 use crate::events::{events, without_host_mistakes};
 use crate::key_table::table_records;
 use crate::outage::{self, outage};
 use crate::seed;
 use crate::share_group_host::{Host, compacted, heartbeat};
+use crate::share_host::ShareHost;
 use kafka_coordination::broker::{
     Shard as _, ShareCoordinatorConfig, ShareState, ShareStateCall, ShareStateOperation,
     ShareStateRequest,
@@ -36,7 +34,6 @@ use kafka_coordination::group::{DeleteGroupError, GroupConfig, GroupResponse, Gr
 use kafka_coordination::metadata::{MetadataImage as _, TopicView};
 use kafka_coordination::{ErrorCode, RequestId, Timestamp, TopicIdPartition};
 use proptest::prelude::*;
-use share_host::ShareHost;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An outage looks for remains of its groups by name, so no topic has such a name.

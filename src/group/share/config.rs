@@ -52,7 +52,7 @@ impl ShareGroupConfig {
         self
     }
 
-    /// How long an unfinished initialization of partitions is not repeated, in milliseconds:
+    /// How long after its start an unfinished or failed initialization is repeated, in milliseconds:
     /// Kafka's `group.share.initialize.retry.interval.ms`. By default 30000. It is raised to the
     /// [commit timeout](crate::group::GroupConfig::with_commit_timeout_ms) if that is longer.
     #[must_use]

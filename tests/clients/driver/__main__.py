@@ -213,6 +213,8 @@ def in_memory(run_scenario, commands, record, program):
         run_scenario("share-franz-go", share.franz_go, flags=share.SHORT_INTERVALS)
     if JAVA in kinds:
         run_scenario("tools", tools.tools, record, flags=SHORT_INTERVALS)
+        # Kafka fails it, so there it runs only if it is named.
+        run_scenario("share-quiet", share.quiet_topic, flags=share.SHORT_INTERVALS, by_default=is_example)
     if kinds and is_example:
         for code in (71, 70):
             run_scenario(f"answer-{code}", scenarios.faults, kinds, code, flags=[f"--answer-{code}-once"])

@@ -56,6 +56,7 @@ DESCRIPTIONS: Descriptions = {
     "static-members": static_members.restarts,
     "own-tests": own_tests.franz_go,
     "share": share.java_clients,
+    "share-quiet": share.quiet_topic,
     "share-franz-go": share.franz_go,
     "tools": tools.tools,
     "streams": streams.streams,

@@ -35,10 +35,10 @@ def values(*batches: Batch) -> set[str]:
 
 
 class Workers:
-    """Two members of one share group, which acknowledge as `ShareMember.java` says."""
+    """Members of one share group, which acknowledge as `ShareMember.java` says."""
 
-    def __init__(self, launcher: Launcher) -> None:
-        logs = [launcher.log(f"member-{number}") for number in (1, 2)]
+    def __init__(self, launcher: Launcher, *numbers: int) -> None:
+        logs = [launcher.log(f"member-{number}") for number in numbers]
         self.members = [Client(JAVA, java("ShareMember"), launcher.address, log, GROUP, TOPIC) for log in logs]
         # The delivery count of each value whose acceptance or rejection is confirmed, and those that came again.
         self.finished: dict[str, int] = {}
@@ -81,7 +81,7 @@ def java_clients(report: ClientReport, broker: Broker, launcher: Launcher) -> No
     for group in (GROUP, "console"):
         tools.run(f"kafka-configs --alter --group {group} --add-config share.auto.offset.reset=earliest")
     console = launcher.java(CONSOLE, f"--bootstrap-server={launcher.address}", f"--topic={TOPIC}", "--group=console")
-    workers = Workers(launcher)
+    workers = Workers(launcher, 1, 2)
 
     def consume(batch: Batch, when: str) -> None:
         report.check(f"the members finish each record {when}", workers.finish(batch), len(workers.finished))
@@ -120,6 +120,32 @@ def java_clients(report: ClientReport, broker: Broker, launcher: Launcher) -> No
     report.check("kafka-share-groups deletes the offsets", not rows(tools, f"--describe --group {GROUP} --offsets"))
     tools.run(f"kafka-share-groups --delete --group {GROUP}")
     report.check("kafka-share-groups deletes the group", tools.run("kafka-share-groups --list") == ["console"])
+
+
+def quiet_topic(report: ClientReport, broker: Broker, launcher: Launcher) -> None:
+    """A new share group starts at the end of a topic, by default, and its only member leaves before a record arrives.
+    The next member gets each record that was produced in between, and no earlier one. Kafka skips those records.
+    """
+    client, tools = launcher(JAVA), Tools(launcher)
+    before, between = Batch(TOPIC, PARTITIONS, 0, 8, "before"), Batch(TOPIC, PARTITIONS, 8, 12, "between")
+    client.do("create", TOPIC, PARTITIONS)
+    before.produced_by(client)
+    first = Workers(launcher, 1)
+
+    def has_started() -> bool:
+        first.poll()
+        return has_lag(tools, 0)
+
+    first.poll()
+    report.check("a group that has received nothing has start offsets", eventually(has_started))
+    first.members[0].quit()
+    between.produced_by(client)
+    second = Workers(launcher, 2)
+    second.finish(between)
+    finished = first.finished.keys() | second.finished.keys()
+    report.check("the group gets exactly the records since its start", finished == values(between), sorted(finished))
+    for process in (*second.members, client):
+        process.quit()
 
 
 def franz_go(report: ClientReport, broker: Broker, launcher: Launcher) -> None:
