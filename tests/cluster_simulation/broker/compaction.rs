@@ -35,8 +35,8 @@ impl Broker {
         }
         for (id, log) in &mut self.logs {
             let storage = self.disk.logs.get_mut(id).unwrap();
-            // A replica without a stored time keeps its log, so the first is stored at once. So is
-            // an offset that has fallen.
+            // Without a stored time a restart ends the need for a refetch, so the first is stored at
+            // once. So is an offset that has fallen.
             let offset = log.caught_up().map(|it| it.offset);
             let is_urgent = storage.caught_up.is_none_or(|it| Some(it.offset) > offset);
             if is_urgent || storage.is_copy_unfinished || cx.rng.percent(10) {

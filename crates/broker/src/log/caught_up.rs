@@ -37,7 +37,8 @@ impl Occasion {
         };
         match self {
             // The time of a log that has lost its tail must not apply once the log has grown again.
-            Self::Start => pairs.any(|(old, new)| old.is_some_and(|it| it.offset > new.offset)),
+            // A log without an entry may fetch past a gap, which only its entry shows after a crash.
+            Self::Start => pairs.any(|(old, new)| old.is_none_or(|it| it.offset > new.offset)),
             Self::Interval => {
                 stored.len() != current.len()
                     || !pairs.all(|(old, new)| old.is_some_and(|it| is_recent(it, new)))

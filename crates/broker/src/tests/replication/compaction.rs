@@ -91,8 +91,12 @@ fn has_deleted_key(broker: &Broker) -> bool {
 
 /// Replicates until the follower is `done`, or its disk fails. Returns whether it is done.
 async fn replicate_until(broker: &Broker, done: impl Fn(&Log) -> bool) -> bool {
+    replicate(broker, || done(&broker.topics().partition("orders", 0).unwrap().log())).await
+}
+
+/// Like [`replicate_until`], without a lock on the log.
+async fn replicate(broker: &Broker, is_done: impl Fn() -> bool) -> bool {
     let MetadataSource::Quorum(quorum) = &broker.metadata_source else { panic!("a single node") };
-    let is_done = || done(&broker.topics().partition("orders", 0).unwrap().log());
     tokio::select! {
         () = quorum.replicator().run() => unreachable!(),
         () = broker.replicas.run_timer() => unreachable!(),
@@ -213,16 +217,23 @@ async fn a_full_disk_ends_a_copy_and_leaves_the_log() {
 }
 
 #[tokio::test]
-async fn a_directory_without_a_valid_time_keeps_its_log() {
+async fn a_directory_without_a_valid_time_gets_the_leaders_log() {
     let absence = Absence::new("no-caught-up-time").await;
+    let leaders = bytes(&absence.cluster.nodes[0].broker);
     let path = absence.files.path().join(FILE);
     fs::remove_file(&path).unwrap();
     for content in [None, Some("0\norders 0 1\n")] {
         if let Some(content) = content {
             fs::write(&path, content).unwrap();
         }
-        let (broker, files) = absence.restart(&absence.files);
-        assert!(fetch(&broker).await && has_deleted_key(&broker));
+        // The copy waits until the replica is in the ISR, here until after a crash.
+        let (overtaken, files) = absence.overtaken().await;
+        assert!(overtaken.topics().partition("orders", 0).unwrap().log().state.needs_refetch());
+        let (broker, files) = absence.restart_in_isr(&files);
+        let partition = Arc::clone(broker.topics().partition("orders", 0).unwrap());
+        let is_caught_up = || partition.caught_up().is_some_and(|it| it.offset == 4);
+        assert!(replicate(&broker, is_caught_up).await && !partition.log().state.needs_refetch());
+        assert!(bytes(&broker) == leaders && !has_deleted_key(&broker));
 
         // It has a time from now on, which is rarely written while the partition is idle.
         let path = files.path().join(FILE);

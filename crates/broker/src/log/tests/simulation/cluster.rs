@@ -171,7 +171,7 @@ impl World {
         }
     }
 
-    /// Whether the follower has one of the gaps that the docs state.
+    /// Whether the follower has the gap that the docs state.
     pub(super) fn has_follower_to_repair(&self, index: usize) -> bool {
         let Some(topic) = &self.topics[index] else { return false };
         let replica =
@@ -180,8 +180,7 @@ impl World {
             && replica(1 - topic.leader).zip(replica(topic.leader)).is_some_and(
                 |(follower, leader)| {
                     let (log, leader_log) = (follower.1.log(), leader.1.log());
-                    topic.was_compacted && follower.0.is_overtaken(&log, leader.0, &leader_log)
-                        || follower.0.has_hidden_divergence(&log, leader.0, &leader_log)
+                    follower.0.has_hidden_divergence(&log, leader.0, &leader_log)
                 },
             )
     }

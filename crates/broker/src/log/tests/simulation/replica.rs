@@ -47,9 +47,7 @@ pub(super) struct Replica {
     pub(super) deletion_requested: i64,
     /// The highest log start offset so far. One that was not stored falls in a crash.
     max_start: i64,
-    /// Whether a crash has taken records since the replica was last in the ISR.
-    pub(super) has_lost_records: bool,
-    /// Whether a shutdown has stored when it was caught up, and the topic is compacted since.
+    /// Whether the last shutdown has stored when it was caught up, and the topic is compacted since.
     pub(super) has_stored_time: bool,
     missed: Missed,
     /// Whether it has missed something, and its log has known that it needs a refetch.
@@ -59,6 +57,11 @@ pub(super) struct Replica {
     pub(super) folder: PathBuf,
     /// The start offset and the generation of the segments at the last check.
     checked: Option<(i64, u64)>,
+}
+
+/// Whether a log knows when it was caught up. One that does not has the time 0.
+pub(super) fn has_time(log: &Log) -> bool {
+    log.state.caught_up().is_some_and(|it| it.time.as_millis() > 0)
 }
 
 impl Replica {
@@ -162,22 +165,12 @@ impl Replica {
             );
         };
         assert!(was_committed, "4, a high watermark that the log never had: {committed}");
-        let has_time = log.state.caught_up().is_some();
-        assert!(has_time || !self.has_stored_time, "7, a replica forgets when it was caught up");
+        // It holds for one start, since a later truncation may reset the time.
+        let has_forgotten = std::mem::take(&mut self.has_stored_time) && !has_time(log);
+        assert!(!has_forgotten, "7, a replica forgets when it was caught up");
         self.unrepaired = History::default();
-        self.has_lost_records |= end < self.current.end;
         self.begin_version(&history, log);
         self.written = end;
-    }
-
-    /// Whether this follower has a gap that the docs state: a power failure has taken a tombstone or
-    /// a marker which the leader has removed since, and without a stored time it keeps its log.
-    pub(super) fn is_overtaken(&self, log: &Log, leader: &Self, leader_log: &Log) -> bool {
-        self.has_lost_records
-            && log.state.caught_up().is_none()
-            && (leader_log.start()..leader_log.end()).contains(&log.end())
-            && leader_log.local.readable().is_ok()
-            && leader.current.history.lacks_deletion(&Batch::all_of(leader_log), log.end())
     }
 
     /// Whether this follower has a gap that the docs state: an unclean election has dropped its last

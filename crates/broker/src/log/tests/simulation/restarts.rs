@@ -3,6 +3,7 @@
 use super::history::Batch;
 use super::node::{Node, has_failed_disk};
 use super::replica::check_indexes;
+use super::replica::has_time;
 use super::steps::{TOPICS, Task};
 use super::world::World;
 use crate::broker::Broker;
@@ -138,6 +139,7 @@ impl World {
     }
 
     pub(super) fn shut_down(&mut self, id: usize) {
+        let is_cluster = self.is_cluster();
         let node = &mut self.nodes[id];
         let Some(broker) = node.broker.clone() else { return };
         node.was_closed = !node.has_failed_disk();
@@ -155,10 +157,11 @@ impl World {
                 let Some(replica) = topic.as_mut().map(|it| &mut it.replicas[id]) else { continue };
                 replica.flushed = replica.written;
                 // A shutdown is clean even if it finds no space for the time. An empty log needs
-                // none, and may lose its folder.
-                replica.has_stored_time |= node.is_sound()
+                // none, and may lose its folder. A single node stores none.
+                replica.has_stored_time = is_cluster
+                    && node.is_sound()
                     && replica.current.start < replica.current.end
-                    && node.partition(index).is_some_and(|it| it.log().state.caught_up().is_some());
+                    && node.partition(index).is_some_and(|it| has_time(&it.log()));
             }
         }
         self.end_process(id);

@@ -240,7 +240,6 @@ impl World {
                 let (log, replica) = (partition.log(), &mut topic.replicas[id]);
                 self.checking = (index, id);
                 replica.observe(&log, committed);
-                replica.has_lost_records &= !topic.is_follower_in_isr;
                 if id == topic.leader {
                     topic.committed = topic.committed.max(committed);
                 }
