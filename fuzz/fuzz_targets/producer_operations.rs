@@ -117,6 +117,9 @@ fuzz_target!(|bytes: &[u8]| {
         assert_eq!(imported.export(), state);
         let mut bytes = Vec::new();
         states.encode_snapshot(&mut bytes);
-        assert_eq!(Snapshot::parse(&bytes).unwrap().len(), states.producer_count());
+        let mut ids: Vec<_> =
+            Snapshot::parse(&bytes).unwrap().iter().map(|it| it.producer_id).collect();
+        ids.dedup();
+        assert_eq!(ids.len(), states.producer_count());
     }
 });

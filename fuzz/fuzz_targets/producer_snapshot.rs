@@ -3,7 +3,9 @@
 #![no_main]
 
 use kafka_coordination::Timestamp;
-use kafka_coordination::producer::{ProducerConfig, ProducerStates, Snapshot, encode_snapshot};
+use kafka_coordination::producer::{
+    ProducerConfig, ProducerEntry, ProducerStates, Snapshot, SnapshotEntry, encode_snapshot,
+};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
@@ -34,13 +36,23 @@ fn check(bytes: &[u8]) {
     let mut states = ProducerStates::new(ProducerConfig::default());
     let now = Timestamp::from_millis(i64::MIN);
     if states.load_snapshot(1 << 40, snapshot.iter(), now).is_ok() {
-        assert_eq!(states.producer_count(), snapshot.len());
+        let entries: Vec<_> = snapshot.iter().collect();
+        let producers = entries.chunk_by(|one, next| one.producer_id == next.producer_id);
+        assert_eq!(states.producer_count(), producers.count());
         let mut encoded = Vec::new();
         states.encode_snapshot(&mut encoded);
         let mut reloaded = ProducerStates::new(ProducerConfig::default());
         let encoded = Snapshot::parse(&encoded).unwrap();
         reloaded.load_snapshot(1 << 40, encoded.iter(), now).unwrap();
-        assert!(states.producers().eq(reloaded.producers()));
+        // The first encoding has lowered the timestamps of batches that were younger than the last.
+        let mut again = Vec::new();
+        reloaded.encode_snapshot(&mut again);
+        assert!(Snapshot::parse(&again).unwrap().iter().eq(encoded.iter()));
+        let batches = |(id, entry): (i64, &ProducerEntry)| {
+            let window = entry.window().iter().map(|it| (it.last_sequence, it.last_offset));
+            (SnapshotEntry::new(id, entry), window.collect::<Vec<_>>())
+        };
+        assert!(states.producers().map(batches).eq(reloaded.producers().map(batches)));
         assert!(states.ongoing_transactions().eq(reloaded.ongoing_transactions()));
         let exported = states.export();
         let imported = ProducerStates::import(ProducerConfig::default(), &exported).unwrap();

@@ -40,8 +40,10 @@ pub(crate) use record_batch::{
 pub use record_batch::{Record, RecordBatch, RecordBatchError, Records};
 #[cfg(feature = "wire")]
 pub(crate) use writer::extend_with_uvarint;
+#[cfg(any(feature = "codecs", feature = "wire"))]
+pub(crate) use writer::put_varlong;
 pub(crate) use writer::{
-    FixedWriter, MAX_STRING_LEN, check_string_len, put_bytes, put_compact_bytes, put_compact_count,
-    put_compact_string, put_count, put_string, put_tagged_field, put_tagged_field_with,
-    put_uvarint, put_varlong, try_put_string,
+    FixedWriter, MAX_STRING_LEN, VarlongWriter, check_string_len, put_bytes, put_compact_bytes,
+    put_compact_count, put_compact_string, put_count, put_string, put_tagged_field,
+    put_tagged_field_with, put_uvarint, try_put_string,
 };

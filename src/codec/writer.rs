@@ -45,14 +45,55 @@ pub(crate) fn put_varint(value: i32, out: &mut Vec<u8>) {
 
 /// A zigzag varlong.
 pub(crate) fn put_varlong(value: i64, out: &mut Vec<u8>) {
+    for_each_varlong_byte(value, |byte| out.push(byte));
+}
+
+#[inline(always)]
+fn for_each_varlong_byte(value: i64, mut put: impl FnMut(u8)) {
     let mut value = ((value << 1) ^ (value >> (i64::BITS - 1))).cast_unsigned();
     while value >= 0x80 {
         let [low_byte, ..] = value.to_le_bytes();
-        out.push(low_byte | 0x80);
+        put(low_byte | 0x80);
         value >>= 7;
     }
     let [low_byte, ..] = value.to_le_bytes();
-    out.push(low_byte);
+    put(low_byte);
+}
+
+/// Writes up to 25 varlongs behind a byte, into a buffer on the stack. Its position is a `u8`, so no
+/// byte needs a check of the bounds or of a capacity.
+#[derive(Debug)]
+pub(crate) struct VarlongWriter<'a> {
+    buffer: &'a mut [u8; 256],
+    position: u8,
+}
+
+impl<'a> VarlongWriter<'a> {
+    pub(crate) const BUFFER: [u8; 256] = [0; 256];
+
+    pub(crate) const fn new(buffer: &'a mut [u8; 256]) -> Self {
+        Self { buffer, position: 0 }
+    }
+
+    #[inline(always)]
+    pub(crate) fn put_byte(&mut self, byte: u8) {
+        if let Some(target) = self.buffer.get_mut(usize::from(self.position)) {
+            *target = byte;
+        }
+        debug_assert!(self.position < u8::MAX, "the varlongs do not fit");
+        self.position = self.position.wrapping_add(1);
+    }
+
+    #[inline(always)]
+    pub(crate) fn put(&mut self, value: i64) {
+        for_each_varlong_byte(value, |byte| self.put_byte(byte));
+    }
+
+    /// The bytes that were written.
+    #[inline]
+    pub(crate) fn bytes(self) -> &'a [u8] {
+        self.buffer.get(..usize::from(self.position)).unwrap_or_default()
+    }
 }
 
 /// `NULLABLE_STRING`: at most 32767 bytes.

@@ -9,7 +9,7 @@ use super::batch::{
     Content, EndMarker, MarkerKind, ProducerBatch, decrement, increment, last_sequence,
 };
 use super::transactions::CompletedTransaction;
-use crate::codec::{Malformed, Reader, put_varlong};
+use crate::codec::{Malformed, Reader, VarlongWriter};
 use crate::time::Timestamp;
 
 /// The epoch of an unknown producer.
@@ -244,32 +244,37 @@ impl ProducerEntry {
     /// # Ok::<(), ProducerEntryError>(())
     /// ```
     pub fn to_bytes(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(64);
-        out.push(VERSION);
-        put_varlong(self.epoch.into(), &mut out);
-        put_varlong(self.coordinator_epoch.into(), &mut out);
-        put_varlong(self.last_timestamp.as_millis(), &mut out);
-        put_varlong(self.transaction, &mut out);
-        put_varlong(self.window.len.into(), &mut out);
+        let mut buffer = VarlongWriter::BUFFER;
+        self.encode(VarlongWriter::new(&mut buffer)).to_vec()
+    }
+
+    /// The bytes of [`to_bytes`](Self::to_bytes), without an allocation.
+    #[inline]
+    pub(super) fn encode<'a>(&self, mut out: VarlongWriter<'a>) -> &'a [u8] {
+        out.put_byte(VERSION);
+        out.put(self.epoch.into());
+        out.put(self.coordinator_epoch.into());
+        out.put(self.last_timestamp.as_millis());
+        out.put(self.transaction);
+        out.put(self.window.len.into());
         let mut previous = self.delta_base();
         for batch in self.window.iter() {
             // Each field is delta-encoded against its expected value, which usually takes one byte.
             let expected = previous.expected_next(batch.offset_delta);
-            put_varlong(batch.offset_delta.into(), &mut out);
-            put_varlong(batch.last_offset.wrapping_sub(expected.last_offset), &mut out);
-            let sequence_delta = i64::from(batch.last_sequence) - i64::from(expected.last_sequence);
-            put_varlong(sequence_delta, &mut out);
-            let timestamps_ms = (batch.timestamp.as_millis(), expected.timestamp.as_millis());
-            put_varlong(timestamps_ms.0.wrapping_sub(timestamps_ms.1), &mut out);
+            out.put(batch.offset_delta.into());
+            out.put(batch.last_offset.wrapping_sub(expected.last_offset));
+            out.put(i64::from(batch.last_sequence) - i64::from(expected.last_sequence));
+            out.put(batch.timestamp.as_millis().wrapping_sub(expected.timestamp.as_millis()));
             previous = batch;
         }
-        out
+        out.bytes()
     }
 
     /// Deserializes the output of [`to_bytes`](Self::to_bytes) of this or an earlier release.
     ///
     /// # Errors
     /// [`ProducerEntryError`].
+    #[inline]
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, ProducerEntryError> {
         let mut reader = Reader::new(bytes);
         let [version] = reader.array("version")?;
@@ -351,8 +356,8 @@ pub struct CachedBatch {
     pub last_offset: i64,
     /// The last offset minus the first, 0 and above. The sequences have the same delta.
     pub offset_delta: i32,
-    /// The highest timestamp of the records. After a snapshot was loaded, the producer's last
-    /// timestamp.
+    /// The highest timestamp of the records. A snapshot has the producer's last timestamp in its
+    /// place for the newest batch, and at most that for the others.
     pub timestamp: Timestamp,
 }
 
@@ -484,6 +489,7 @@ impl BatchWindow {
     }
 
     /// The batches, oldest first.
+    #[inline]
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = CachedBatch> + '_ {
         (0..self.len()).rev().filter_map(|age| self.batch_at(self.position(age)))
     }
@@ -517,6 +523,7 @@ impl BatchWindow {
     }
 
     /// The batch at that position of the ring.
+    #[inline]
     fn batch_at(&self, position: usize) -> Option<CachedBatch> {
         let stored = self.offsets_and_timestamps.get(position)?;
         Some(CachedBatch {

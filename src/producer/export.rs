@@ -131,15 +131,10 @@ impl ProducerStates {
 
     /// Exports the exact state. O(n) if the producers were added in id order, else O(n log n).
     pub fn export(&self) -> ExportedProducers {
-        let uses_append_time = self.config.expiry_time == ExpiryTime::Append;
         let slots = self.table.sorted_slots().into_iter();
         let producers = slots.filter_map(|slot| {
             let (producer_id, &entry) = existing(self.table.id(slot).zip(self.table.entry(slot)))?;
-            let is_open = entry.current_transaction().is_some();
-            let timestamp = self.table.timestamp(slot).filter(|_| uses_append_time && !is_open);
-            let last_seen =
-                timestamp.map_or_else(|| entry.last_timestamp(), Timestamp::from_millis);
-            Some(ProducerRow { producer_id, entry, heard_of: last_seen })
+            Some(ProducerRow { producer_id, entry, heard_of: self.last_seen(slot, &entry) })
         });
         let mut verifications: Vec<_> = { self.verifications.iter() }
             .map(|(producer_id, verification)| (producer_id, *verification))
@@ -157,6 +152,15 @@ impl ProducerStates {
             snapshots: self.snapshots.iter().collect(),
             last_snapshot_offset: self.snapshots.last_taken(),
         }
+    }
+
+    /// The [`heard_of`](ProducerRow::heard_of) of the producer in a slot.
+    #[inline]
+    pub(super) fn last_seen(&self, slot: u32, entry: &ProducerEntry) -> Timestamp {
+        let has_append_time =
+            self.config.expiry_time == ExpiryTime::Append && entry.current_transaction().is_none();
+        let timestamp = self.table.timestamp(slot).filter(|_| has_append_time);
+        timestamp.map_or_else(|| entry.last_timestamp(), Timestamp::from_millis)
     }
 
     /// Imports an exported state. O(n). Verification guards continue from the exported state, not

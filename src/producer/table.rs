@@ -1,6 +1,7 @@
 //! The producers of a partition, with O(1) lookup by id and scans in memory order.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use foldhash::fast::FixedState;
 
@@ -10,6 +11,10 @@ use crate::slab::existing;
 
 /// The timestamp of a producer that cannot expire, because it has an open transaction.
 pub(super) const NEVER_EXPIRES: i64 = i64::MAX;
+
+/// How many producers a load stores before it indexes them. Their slots fit into the first-level
+/// cache.
+const LOAD_CHUNK: u32 = 128;
 
 /// The producers, stored densely in an array. A slot is an index into that array, 0 to n - 1.
 ///
@@ -50,8 +55,35 @@ impl ProducerTable {
         }
     }
 
+    /// A table of `count` producers, each with the id, the entry and the timestamp that `next`
+    /// returns. `None` if that fails, or if an id occurs twice.
+    #[inline]
+    pub(super) fn try_from_fn(
+        count: u32,
+        seed: u64,
+        mut next: impl FnMut() -> Option<(i64, ProducerEntry, i64)>,
+    ) -> Option<Self> {
+        let mut table = Self::with_capacity(count as usize, seed);
+        for start in (0..count).step_by(LOAD_CHUNK as usize) {
+            let chunk = start..count.min(start.saturating_add(LOAD_CHUNK));
+            for _ in chunk.clone() {
+                let (producer_id, entry, timestamp) = next()?;
+                table.push(producer_id, &entry, timestamp);
+            }
+            // In a loop of their own, the cache misses of a large index overlap.
+            for slot in chunk {
+                table.try_index(existing(table.id(slot))?, slot).then_some(())?;
+            }
+        }
+        Some(table)
+    }
+
     pub(super) const fn len(&self) -> usize {
         self.timestamps.len()
+    }
+
+    pub(super) fn slots(&self) -> Range<u32> {
+        0..as_slot(self.len())
     }
 
     #[inline]
@@ -114,11 +146,25 @@ impl ProducerTable {
         entry: &ProducerEntry,
         timestamp: i64,
     ) -> bool {
-        let (len, hash, slots) = (self.len(), self.hash(producer_id), &self.slots);
-        let matches = |slot| slots.get(slot as usize).is_some_and(|it| it.id == producer_id);
-        if !self.index.try_insert(hash, as_slot(len), matches) {
-            return false;
+        let is_new = self.try_index(producer_id, as_slot(self.len()));
+        if is_new {
+            self.push(producer_id, entry, timestamp);
         }
+        is_new
+    }
+
+    /// Adds a slot to the index. Returns `false` if another slot there has this id.
+    #[inline(always)]
+    fn try_index(&mut self, producer_id: i64, slot: u32) -> bool {
+        let (hash, slots) = (self.hash(producer_id), &self.slots);
+        let matches = |other| slots.get(other as usize).is_some_and(|it| it.id == producer_id);
+        self.index.try_insert(hash, slot, matches)
+    }
+
+    /// Fills the next slot, and leaves the index to the caller.
+    #[inline(always)]
+    fn push(&mut self, producer_id: i64, entry: &ProducerEntry, timestamp: i64) {
+        let len = self.len();
         let last = len.checked_sub(1).and_then(|last| self.id(as_slot(last)));
         self.is_sorted &= last.is_none_or(|last| last < producer_id);
         if len == self.timestamps.capacity() {
@@ -126,7 +172,6 @@ impl ProducerTable {
         }
         self.timestamps.push(timestamp);
         self.slots.push(len, Slot { id: producer_id, entry: *entry });
-        true
     }
 
     /// The number of producers whose timestamp satisfies `predicate`. O(n).
@@ -171,9 +216,14 @@ impl ProducerTable {
             }
             kept += 1;
         }
-        self.truncate(kept);
-        self.index = SlotIndex::with_capacity(kept);
-        for slot in 0..as_slot(kept) {
+        self.shrink_to(kept);
+    }
+
+    /// Keeps the first `len` slots, and builds an index of that size. O(n).
+    pub(super) fn shrink_to(&mut self, len: usize) {
+        self.truncate(len);
+        self.index = SlotIndex::with_capacity(len);
+        for slot in self.slots() {
             if let Some(id) = existing(self.id(slot)) {
                 self.index.insert(self.hash(id), slot);
             }
@@ -223,7 +273,7 @@ impl ProducerTable {
 
     /// The slots by ascending producer id. O(n) if they are already sorted, else O(n log n).
     pub(super) fn sorted_slots(&self) -> Vec<u32> {
-        let mut slots: Vec<_> = (0..as_slot(self.len())).collect();
+        let mut slots: Vec<_> = self.slots().collect();
         if !self.is_sorted {
             slots.sort_by_cached_key(|&slot| self.id(slot));
         }
@@ -313,6 +363,20 @@ mod tests {
     fn consecutive_ids_have_different_hashes() {
         let table = table(0);
         assert!((0..100).all(|id| table.hash(id) != table.hash(id + 1)));
+    }
+
+    #[test]
+    fn a_loaded_table_finds_each_producer_and_has_none_twice() {
+        let load = |count: u32, distinct: i64| {
+            let mut ids = (0..distinct).cycle();
+            ProducerTable::try_from_fn(count, 7, || Some((ids.next()?, ProducerEntry::UNKNOWN, 5)))
+        };
+        for count in [0, 1, LOAD_CHUNK, LOAD_CHUNK + 1, 3 * LOAD_CHUNK - 1] {
+            let table = load(count, count.into()).unwrap();
+            table.check();
+            assert_eq!(table.slots(), 0..count);
+            assert!(load(count + 1, count.into()).is_none());
+        }
     }
 
     #[test]

@@ -231,7 +231,7 @@ impl ProducerStates {
     }
 
     /// Removes all pending verifications. Call it when the broker no longer leads the partition.
-    /// Truncation and snapshot loading keep the verifications, as in Kafka.
+    /// A rebuild keeps the verifications, as in Kafka.
     pub fn clear_verifications(&mut self) {
         self.verifications.clear();
     }

@@ -43,6 +43,8 @@ mod record_batches;
 mod recovery;
 mod refusals;
 mod replay;
+#[cfg(feature = "std")]
+mod restart;
 #[path = "../support/seed.rs"]
 mod seed;
 mod sequences;

@@ -1,7 +1,10 @@
-//! States that commit `5678956` stored, with `serde` or as bytes, are read whole.
+//! States that commit `5678956` stored, with `serde` or as bytes, are read whole. So are the producer
+//! checkpoint and the producer snapshot of version 0.2.0.
 
 use kafka_coordination::Timestamp;
-use kafka_coordination::producer::{CachedBatch, ProducerEntry};
+use kafka_coordination::producer::{
+    BatchHeader, CachedBatch, ExpiryTime, ProducerConfig, ProducerEntry, ProducerStates, Snapshot,
+};
 
 #[cfg(feature = "serde")]
 #[test]
@@ -43,4 +46,44 @@ fn the_bytes_of_a_producer_entry_are_read() {
         batch(0, 0, 0, -1),
     ];
     assert_eq!(entry.window().iter().collect::<Vec<_>>(), batches);
+}
+
+/// The id, the epoch and the last offsets of the cached batches of each producer.
+fn windows(states: &ProducerStates) -> Vec<(i64, i16, Vec<i64>)> {
+    let offsets = |entry: &ProducerEntry| entry.window().iter().map(|it| it.last_offset).collect();
+    states.producers().map(|(id, entry)| (id, entry.epoch(), offsets(entry))).collect()
+}
+
+#[test]
+fn a_producer_checkpoint_is_read() {
+    let written = Timestamp::from_millis(1_700_000_000_000);
+    let last = BatchHeader {
+        base_offset: 10,
+        last_offset_delta: 1,
+        partition_leader_epoch: 3,
+        producer_id: 8,
+        producer_epoch: 2,
+        base_sequence: 0,
+        ..BatchHeader::new(written)
+    };
+    let bytes = include_bytes!("states/producer.checkpoint");
+    let mut states =
+        ProducerStates::new(ProducerConfig::default().with_expiry_time(ExpiryTime::Append));
+    let now = written.saturating_add(60_000);
+    assert_eq!(states.rebuild(Some(bytes), 0..12, |_| Some(last), now), Ok(12));
+    assert_eq!(windows(&states), [(7, 0, vec![5, 6, 7, 8, 9]), (8, 2, vec![11])]);
+    assert_eq!(states.first_undecided_offset(), Some(10));
+    assert_eq!(states.export().producers[0].heard_of, written);
+}
+
+#[test]
+fn a_producer_snapshot_with_earlier_batches_is_read() {
+    let snapshot = Snapshot::parse(include_bytes!("states/producer.snapshot")).unwrap();
+    let mut states = ProducerStates::new(ProducerConfig::default());
+    assert_eq!(states.load_snapshot(12, snapshot.iter(), Timestamp::from_millis(3_000)), Ok(0));
+    assert_eq!(
+        windows(&states),
+        [(1, 0, vec![1, 2, 3, 4, 5]), (2, 0, vec![6, 7, 8]), (3, 1, vec![]), (4, 0, vec![10, 11])]
+    );
+    assert_eq!(states.first_undecided_offset(), Some(6));
 }

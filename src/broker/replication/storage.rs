@@ -57,8 +57,8 @@ pub trait LogStorage {
     /// Calls `each` with the stored batches from this offset on, in order, including any below the
     /// log start offset.
     ///
-    /// Begin some megabytes earlier if you can. A checkpoint has only the last batch of each
-    /// producer, and a client may retry five. Batches below `offset` restore the other four, and
+    /// Begin some megabytes earlier if you can. A snapshot that Kafka wrote has only the last batch of
+    /// each producer, and a client may retry five. Batches below `offset` restore the other four, and
     /// change nothing else.
     ///
     /// Deviation: Kafka reads nothing below its snapshot, so such a retry is written a second time.

@@ -3,6 +3,7 @@
 
 include!("host.rs");
 
+mod checkpoints;
 mod clients;
 mod holds;
 mod late_sync;
@@ -40,6 +41,10 @@ struct Disk {
     /// The outcome of each write, and whether its batches are stored all the same.
     failure: Option<(WriteOutcome, bool)>,
     is_unreadable: bool,
+    /// What the code for checkpoints uses.
+    committed: i64,
+    checkpoint: Option<Vec<u8>>,
+    batches_read: usize,
 }
 
 impl Disk {
@@ -100,7 +105,12 @@ struct Client {
     responses: VecDeque<Result<Range<i64>, ErrorCode>>,
 }
 
+type Load = fn(&mut Disk, &mut PartitionProducers, Timestamp) -> Result<(), Box<dyn Error>>;
+
 struct Broker {
+    load: Load,
+    /// It runs after each step, and replaces the retention that waits for the clients.
+    retention: Option<fn(&mut Self)>,
     disk: Disk,
     /// `None` while the broker does not have the partition.
     producers: Option<PartitionProducers>,
@@ -137,7 +147,7 @@ impl Broker {
             15 => self.disconnect(client),
             16 => self.crash(),
             17..21 => self.open(),
-            21 => {
+            21 if self.retention.is_none() => {
                 // Retention deletes only records that no client will retry.
                 self.drain();
                 let deletable = self.disk.batches.len() - self.disk.deleted;
@@ -152,6 +162,9 @@ impl Broker {
             28..32 => self.respond(),
             32 => self.fail_over(),
             _ => self.serve(client),
+        }
+        if let Some(retention) = self.retention {
+            retention(self);
         }
         self.ms += 50;
     }
@@ -179,12 +192,12 @@ impl Broker {
     /// The follower leads with the state that it has. The former leader truncates its log.
     fn fail_over(&mut self) {
         let former = mem::replace(&mut self.disk, mem::take(&mut self.follower));
-        let Disk { mut batches, deleted, .. } = former;
-        batches.truncate(self.disk.flushed);
-        self.follower = Disk { batches, deleted, flushed: self.disk.flushed, ..Disk::default() };
+        let (Disk { mut batches, deleted, checkpoint, .. }, flushed) = (former, self.disk.flushed);
+        batches.truncate(flushed);
+        self.follower = Disk { batches, deleted, flushed, checkpoint, ..Disk::default() };
         let mut truncated = self.producers.take().unwrap_or_else(|| PartitionProducers::new(1));
         let now = self.now();
-        load(&mut self.follower, &mut truncated, now).unwrap();
+        (self.load)(&mut self.follower, &mut truncated, now).unwrap();
         self.producers = Some(mem::replace(&mut self.follower_producers, truncated));
         (0..self.clients.len()).for_each(|client| self.disconnect(client));
     }
@@ -200,6 +213,13 @@ impl Broker {
         let Some((_, attempts)) = client.producer.next_request(&[Some(BROKER)], self.ms) else {
             return;
         };
+        if self.retention.is_some()
+            && let Some(producers) = self.producers.as_mut().filter(|it| it.needs_load())
+        {
+            // It fails only for an unreadable log, and then so does the `load` in `produce`.
+            let loaded = (self.load)(&mut self.disk, producers, now);
+            assert_eq!(loaded.is_err(), self.disk.is_unreadable);
+        }
         let partition = self.producers.as_mut().map(|producers| (&mut self.disk, producers));
         let mut bytes = encode(client.id, &attempts[0], self.record_time);
         // The simulated librdkafka does not retry a corrupt batch.
@@ -258,6 +278,10 @@ fn encode(producer_id: i64, attempt: &Attempt, time: Timestamp) -> Vec<u8> {
 
 #[test]
 fn the_guides_host_stores_each_record_once_and_gets_no_warning() {
+    simulate(None, load);
+}
+
+fn simulate(retention: Option<fn(&mut Broker)>, load: Load) {
     for seed in seeds(200) {
         let clients = (0..).zip(LIBRARIES).map(|(id, library)| Client {
             id,
@@ -266,6 +290,8 @@ fn the_guides_host_stores_each_record_once_and_gets_no_warning() {
             responses: VecDeque::new(),
         });
         let mut broker = Broker {
+            load,
+            retention,
             disk: Disk::default(),
             producers: None,
             follower: Disk::default(),

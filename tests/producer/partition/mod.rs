@@ -1,6 +1,7 @@
 //! `PartitionProducers` and `ProducerConnection`: single cases here and in `loads`, and random calls
-//! in `model`.
+//! in `model` and `late_requests`.
 
+mod late_requests;
 mod loads;
 mod missing;
 mod model;

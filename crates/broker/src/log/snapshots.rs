@@ -83,8 +83,8 @@ impl LocalLog {
         newest.filter(|it| *it >= self.segments.first_base().max(1))
     }
 
-    /// Passes the batches of the last `max_bytes` below `end` to `each`. A snapshot has only the
-    /// last batch of a producer, but a client may retry its last five.
+    /// Passes the batches of the last `max_bytes` below `end` to `each`. A snapshot of Kafka's has
+    /// only the last batch of a producer, but a client may retry its last five.
     pub(super) fn read_for_retries(
         &self,
         end: i64,

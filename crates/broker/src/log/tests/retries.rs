@@ -1,4 +1,4 @@
-//! A client may retry all five batches that it has in flight, but a snapshot has only the last.
+//! A client may retry all five batches that it has in flight, but a snapshot of Kafka's has only the last.
 
 use super::crash::NOW;
 use crate::log::follower::LocalLogStorage;
@@ -7,6 +7,7 @@ use crate::self_test::client::{BatchProducer, batch, batch_from};
 use crate::tests::crash::Directory;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::LogStorage;
+use kafka_coordination::producer::{Snapshot, encode_snapshot};
 use std::fs;
 
 /// A log whose segments have this size.
@@ -39,6 +40,16 @@ fn fill(log: &mut Log, kilobytes: usize) {
 fn restart(mut log: Log, context: &LogContext, directory: &Directory) -> Log {
     log.shut_down().unwrap();
     Log::open_after(LastShutdown::Clean, context, directory.path(), NOW).unwrap().0
+}
+
+/// Keeps only the last entry of each snapshot, as Kafka writes it for one producer.
+fn shorten_snapshots(directory: &Directory) {
+    for path in directory.files("snapshot").unwrap() {
+        let last = Snapshot::parse(&fs::read(&path).unwrap()).unwrap().iter().last();
+        let mut bytes = Vec::new();
+        encode_snapshot(last.into_iter(), &mut bytes);
+        fs::write(path, bytes).unwrap();
+    }
 }
 
 /// The sequences up to 9 that get their original offset, which is `first_offset` for sequence 0.
@@ -86,9 +97,22 @@ fn a_clean_start_reads_one_mebibyte_for_retries() {
         fill(&mut log, 400);
         produce_new(&mut log, [sequence]);
     }
-    let log = restart(log, &context, &directory);
-    let window = log.state.producers().producer(0).unwrap().window();
-    assert_eq!(window.iter().map(|it| it.last_sequence).collect::<Vec<_>>(), [2, 3, 4]);
+    let sequences = |log: &Log| -> Vec<_> {
+        log.state
+            .producers()
+            .producer(0)
+            .unwrap()
+            .window()
+            .iter()
+            .map(|it| it.last_sequence)
+            .collect()
+    };
+    let mut log = restart(log, &context, &directory);
+    assert_eq!(sequences(&log), [0, 1, 2, 3, 4]);
+    log.shut_down().unwrap();
+    shorten_snapshots(&directory);
+    let opened = Log::open_after(LastShutdown::Clean, &context, directory.path(), NOW);
+    assert_eq!(sequences(&opened.unwrap().0), [2, 3, 4]);
 }
 
 /// Otherwise its next batch would be dropped as a duplicate.
@@ -106,6 +130,7 @@ fn a_damaged_batch_before_the_snapshot_is_not_restored() {
     let (mut log, context, directory) = new_log("retries-damaged", 1);
     produce_new(&mut log, 0..10);
     log.shut_down().unwrap();
+    shorten_snapshots(&directory);
     let path = directory.files("log").unwrap().remove(7);
     let mut bytes = fs::read(&path).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
