@@ -30,6 +30,8 @@ mod host;
 mod idempotent_producer;
 mod ids;
 mod log;
+#[cfg(feature = "std")]
+mod lower_level;
 mod memory;
 #[cfg(feature = "std")]
 mod mistakes;
