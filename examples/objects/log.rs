@@ -4,32 +4,50 @@
 
 // [
 use kafka_coordination::producer::{
-    BatchDecision, BatchRejection, ClientBatch, PartitionProducers, RecordBatch,
+    BatchDecision, BatchRejection, ClientBatch, PartitionProducers, PartitionProducersError,
+    RecordBatch,
 };
 use kafka_coordination::{ErrorCode, Timestamp, WriteOutcome};
 // ]
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The times with which `ListOffsets` asks for the ends of a log.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
+// [
+/// A checkpoint follows the first batch of a log, and then each time this many more. A load reads no
+/// more than these.
+pub(crate) const CHECKPOINT_INTERVAL: usize = 16;
+// ]
 
-/// An object store in a directory. A put is atomic and durable, and fails if the name exists. Its calls block,
-/// so the broker makes them in `block_in_place`.
+/// An object store in a directory. A put is atomic and durable. Its calls block, so the broker makes
+/// them in `block_in_place`.
 pub(crate) struct Store(pub(crate) PathBuf);
 
 impl Store {
     pub(crate) fn put_if_absent(&self, name: &str, object: &[u8]) -> io::Result<()> {
+        self.put_with(object, |temporary| std::fs::hard_link(temporary, self.0.join(name)))
+    }
+
+    fn put(&self, name: &str, object: &[u8]) -> io::Result<()> {
+        self.put_with(object, |temporary| std::fs::rename(temporary, self.0.join(name)))
+    }
+
+    fn put_with(
+        &self,
+        object: &[u8],
+        name: impl FnOnce(&Path) -> io::Result<()>,
+    ) -> io::Result<()> {
         // A crash can leave this name as a link to a stored object, so it must never be used again.
         let temporary = self.0.join(format!("draft-{:032x}", rand::random::<u128>()));
         let result = File::create(&temporary)
             // Without the sync, a power failure could leave a torn object, which a load would accept.
             .and_then(|mut file| file.write_all(object).and_then(|()| file.sync_all()))
-            .and_then(|()| std::fs::hard_link(&temporary, self.0.join(name)));
+            .and_then(|()| name(&temporary));
         // A file that stays does no harm, and must not make a stored object look like a failure.
         _ = std::fs::remove_file(&temporary);
         result.and_then(|()| self.sync_names())
@@ -45,6 +63,10 @@ impl Store {
 
     pub(crate) fn get(&self, name: &str) -> io::Result<Vec<u8>> {
         std::fs::read(self.0.join(name))
+    }
+
+    fn delete(&self, name: &str) -> io::Result<()> {
+        std::fs::remove_file(self.0.join(name)).and_then(|()| self.sync_names())
     }
 
     fn contains(&self, name: &str) -> io::Result<bool> {
@@ -66,8 +88,8 @@ impl Store {
 pub(crate) struct Log {
     prefix: String,
     pub(crate) end: i64,
-    /// Object names, keyed by the last offset of their batch plus one.
-    objects: BTreeMap<i64, String>,
+    /// The base offset of each batch.
+    batches: BTreeSet<i64>,
     // [
     producers: PartitionProducers,
     // ]
@@ -79,7 +101,7 @@ impl Log {
         Self {
             prefix: format!("{topic}-{partition}-"),
             end: 0,
-            objects: BTreeMap::new(),
+            batches: BTreeSet::new(),
             // [
             producers: PartitionProducers::new(rand::random()),
             // ]
@@ -90,6 +112,19 @@ impl Log {
     fn object_name(&self, base_offset: i64) -> String {
         format!("{}{base_offset:020}", self.prefix)
     }
+
+    /// The names of the objects, from that of the last batch which begins at or below `offset`.
+    fn objects_from(&self, offset: i64) -> impl Iterator<Item = String> {
+        let first = self.batches.range(..=offset).next_back().map_or(offset, |it| *it);
+        self.batches.range(first..).map(|it| self.object_name(*it))
+    }
+
+    // [
+    /// It is longer than the name of a batch, so no log takes it for one.
+    fn checkpoint_name(&self) -> String {
+        format!("{}checkpoint-of-producers", self.prefix)
+    }
+    // ]
 
     /// Loads the log at its first use, and after a put with an unknown outcome.
     pub(crate) fn ensure_loaded(&mut self, store: &Store, now: Timestamp) -> Result<(), ErrorCode> {
@@ -102,22 +137,39 @@ impl Log {
 
     fn load(&mut self, store: &Store, now: Timestamp) -> Result<(), Box<dyn Error>> {
         // [
-        let mut replay = self.producers.begin_load(0, now)?;
+        let Err(error) = self.load_tail(store, now) else { return Ok(()) };
+        let Some(PartitionProducersError::Checkpoint(_)) = error.downcast_ref() else {
+            return Err(error);
+        };
+        eprintln!("the whole log is read: {error}");
+        store.delete(&self.checkpoint_name())?;
         // ]
-        self.end = 0;
-        self.objects.clear();
+        self.load_tail(store, now)
+    }
+
+    fn load_tail(&mut self, store: &Store, now: Timestamp) -> Result<(), Box<dyn Error>> {
+        // [
+        let mut replay = self.producers.begin_load(0, now)?;
+        let from = match store.get(&self.checkpoint_name()) {
+            Err(error) if error.kind() == ErrorKind::NotFound => 0,
+            checkpoint => replay.restore(&checkpoint?)?,
+        };
+        // ]
         // The prefix of partition 1 of topic `a` also matches the objects of a topic `a-1`.
         let name_length = self.object_name(0).len();
-        for name in store.list(&self.prefix)?.into_iter().filter(|it| it.len() == name_length) {
+        let names = store.list(&self.prefix)?.into_iter().filter(|it| it.len() == name_length);
+        self.batches = names.map(|it| it[self.prefix.len()..].parse()).collect::<Result<_, _>>()?;
+        let mut end = 0;
+        for name in self.objects_from(from) {
             let batch = read_batch(store, &name)?;
             // [
             replay.push(&batch)?;
             // ]
-            self.end = RecordBatch::read(&batch)?.header().last_offset() + 1;
-            self.objects.insert(self.end, name);
+            end = RecordBatch::read(&batch)?.header().last_offset() + 1;
         }
+        self.end = end;
         // [
-        Ok(self.producers.finish_load(replay, self.end)?)
+        Ok(self.producers.finish_load(replay, end)?)
         // ]
     }
 
@@ -138,11 +190,10 @@ impl Log {
             BatchDecision::Busy(_) => unreachable!("the lock is held through each write"),
         };
         // ]
-        let name = self.object_name(self.end);
-        let outcome = match store.put_if_absent(&name, write.bytes()) {
+        let outcome = match store.put_if_absent(&self.object_name(self.end), write.bytes()) {
             Ok(()) => {
+                self.batches.insert(self.end);
                 self.end = write.offsets().end;
-                self.objects.insert(self.end, name);
                 WriteOutcome::Stored
             }
             Err(error) if error.kind() == ErrorKind::StorageFull => WriteOutcome::NotStored,
@@ -150,7 +201,16 @@ impl Log {
             Err(_) => WriteOutcome::Unknown,
         };
         // [
-        Ok(self.producers.finish_write(write, outcome, now)?.start)
+        let offsets = self.producers.finish_write(write, outcome, now)?;
+        // Each put is durable, so the whole log is committed.
+        if self.batches.len() % CHECKPOINT_INTERVAL == 1
+            && let Some((_, checkpoint)) = self.producers.checkpoint(self.end)
+            && let Err(error) = store.put(&self.checkpoint_name(), &checkpoint)
+        {
+            // The batch is stored. A load only reads more, from the previous checkpoint on.
+            eprintln!("a checkpoint cannot be stored: {error}");
+        }
+        Ok(offsets.start)
         // ]
     }
 
@@ -175,8 +235,8 @@ impl Log {
             return Err(ErrorCode::OffsetOutOfRange);
         }
         let mut records = Vec::new();
-        for (_, name) in self.objects.range(offset + 1..) {
-            let batch = read_batch(store, name).map_err(storage_error)?;
+        for name in self.objects_from(offset).take_while(|_| offset < self.end) {
+            let batch = read_batch(store, &name).map_err(storage_error)?;
             if records.len() + batch.len() > max_bytes && !(is_first && records.is_empty()) {
                 return Ok((records, true));
             }
@@ -194,8 +254,8 @@ impl Log {
             ..0 => return Err(ErrorCode::UnsupportedVersion),
             _ => {}
         }
-        for name in self.objects.values() {
-            let bytes = read_batch(store, name).map_err(storage_error)?;
+        for name in self.objects_from(0) {
+            let bytes = read_batch(store, &name).map_err(storage_error)?;
             let batch = RecordBatch::read(&bytes)?;
             if batch.header().max_timestamp.as_millis() < time {
                 continue;

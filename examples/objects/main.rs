@@ -1,5 +1,5 @@
 //! A broker over an object store: each batch is an object of its own. It has its own wire types,
-//! and an async lock per partition.
+//! and an async lock per partition. A checkpoint of each partition's producers keeps its load short.
 //!
 //! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest takes
 //! from the crate only its error codes, and its reader of batches. For a complete broker on an object

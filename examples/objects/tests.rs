@@ -10,11 +10,12 @@ use kafka_coordination::{ErrorCode, Timestamp};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-use crate::log::Store;
+use crate::log::{CHECKPOINT_INTERVAL, Store};
 use crate::wire::{Reader, Writer};
 
 const FIRST_OBJECT: &str = "orders-0-00000000000000000000";
 const SECOND_OBJECT: &str = "orders-0-00000000000000000001";
+const CHECKPOINT: &str = "orders-0-checkpoint-of-producers";
 
 struct TempDirectory(PathBuf);
 
@@ -273,6 +274,42 @@ fn five_retries_of_old_records_are_recognised_after_a_restart() {
         for sequence in 0..5 {
             assert_eq!(client.produce(&batch(7, sequence)), Some((0, sequence.into())));
         }
+    }
+}
+
+/// The offset of the second checkpoint.
+const COVERED: usize = CHECKPOINT_INTERVAL + 1;
+
+/// Starts a broker, and sends these batches of one producer. Each must get its sequence as its offset.
+fn produce_after_start(directory: &TempDirectory, sequences: std::ops::Range<usize>) {
+    let server = Server::start(directory);
+    let mut client = server.connect();
+    for sequence in sequences.map(|it| i32::try_from(it).unwrap()) {
+        assert_eq!(client.produce(&batch(7, sequence)), Some((0, sequence.into())));
+    }
+}
+
+#[test]
+fn a_start_reads_no_batch_before_the_last_of_the_checkpoint() {
+    let directory = TempDirectory::new();
+    produce_after_start(&directory, 0..COVERED + 1);
+    for offset in 0..COVERED - 1 {
+        std::fs::write(directory.0.join(format!("orders-0-{offset:020}")), b"damaged").unwrap();
+    }
+    produce_after_start(&directory, COVERED - 4..COVERED + 2);
+}
+
+#[test]
+fn a_checkpoint_that_is_damaged_or_beyond_the_log_is_deleted() {
+    let directory = TempDirectory::new();
+    produce_after_start(&directory, 0..COVERED);
+    let intact = std::fs::read(directory.0.join(CHECKPOINT)).unwrap();
+    let last = COVERED - 1;
+    std::fs::remove_file(directory.0.join(format!("orders-0-{last:020}"))).unwrap();
+    for checkpoint in [&intact[..], &intact[..intact.len() - 1]] {
+        std::fs::write(directory.0.join(CHECKPOINT), checkpoint).unwrap();
+        produce_after_start(&directory, last - 5..last);
+        assert!(!directory.0.join(CHECKPOINT).exists());
     }
 }
 

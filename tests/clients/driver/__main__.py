@@ -308,7 +308,8 @@ def with_files(run_scenario, kinds, options, program):
             def host(log, name=name, directory=directory):
                 return hosts.Host(build(name), log, *directory)
 
-            run_scenario(f"host-{name}", hosts.exactly_once, host_clients, bool(directory), start=host)
+            store = Path(*directory) if directory else None
+            run_scenario(f"host-{name}", hosts.exactly_once, host_clients, store, start=host)
     if transformers := [kind for kind in kinds if kind in (JAVA, CONFLUENT)]:
         run_scenario("transform", transform.transform, transformers, flags=SHORT_INTERVALS)
         if is_example:

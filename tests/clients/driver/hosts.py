@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from struct import unpack_from
 
 from client import Batch, Failed
@@ -28,11 +29,11 @@ class Host:
             port = free.getsockname()[1]
         self.proxy = LossyProxy(port)
         self.program, self.address, self.direct = program, f"127.0.0.1:{self.proxy.port}", f"127.0.0.1:{port}"
-        self._command, self._log = [str(program), *arguments, str(port), str(self.proxy.port)], log
+        self._command, self.log = [str(program), *arguments, str(port), str(self.proxy.port)], log
         self.start()
 
     def start(self):
-        self._process = Process("the host", self._command, self._log, is_server=True)
+        self._process = Process("the host", self._command, self.log, is_server=True)
         while not re.search("listening", self._process.until(time.monotonic() + 10)):
             pass
 
@@ -129,19 +130,21 @@ def frame(peer):
     return data
 
 
-def exactly_once(report, host, launcher, kinds, restarts):
+def exactly_once(report, host, launcher, kinds, store: Path | None):
     """The two small brokers that add `fetch` and `producer` to their own code (`examples/memory.rs`,
     `examples/objects`). Each client but franz-go, which leaves the creation of topics to the application, writes 6,000
     records through a proxy that loses one of seven responses, and reads each of them once and in order. `objects` is
-    killed in between.
+    killed in between, and loads its producers from their checkpoints.
     """
     proxy = host.proxy
     for kind in kinds:
         client = launcher(kind)
         orders = Batch(f"orders-{kind.name}", PARTITIONS, 0, 2 * RECORDS, "order")
         orders._replace(count=RECORDS).produced_by(client)
-        if restarts:
+        if store:
             host.crash()
+            checkpoints = len(list(store.glob(f"{orders.topic}-*-checkpoint-*")))
+            report.check(f"{kind.name}: {checkpoints} checkpoints", checkpoints == PARTITIONS)
             host.start()
         orders._replace(start=RECORDS, count=RECORDS).produced_by(client)
         incremental = proxy.incremental
@@ -152,6 +155,8 @@ def exactly_once(report, host, launcher, kinds, restarts):
             fetches = proxy.incremental - incremental
             report.check(f"{kind.name}: {fetches} incremental fetches", fetches > 10 and not idle, idle)
         client.quit()
+    if store:
+        report.check("no checkpoint was refused", "the whole log is read" not in host.log.read_text())
     report.check(f"{proxy.lost} responses were lost", proxy.lost > 0)
 
 
