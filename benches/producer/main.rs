@@ -1,4 +1,4 @@
-//! Producer states: appends, expiration and snapshots.
+//! Producer states: appends, expiration, checkpoints and snapshots.
 //!
 //! `cargo bench --bench producer`
 
@@ -15,6 +15,7 @@
 
 mod append;
 mod cache_miss;
+mod checkpoint;
 mod expiry;
 mod partition;
 mod snapshot;
@@ -25,6 +26,7 @@ fn main() {
     let mut criterion = timing::criterion();
     append::bench(&mut criterion);
     cache_miss::bench(&mut criterion);
+    checkpoint::bench(&mut criterion);
     expiry::bench(&mut criterion);
     partition::bench(&mut criterion);
     snapshot::bench(&mut criterion);
