@@ -137,6 +137,25 @@ fn a_group_that_is_deleted_after_a_failed_initialization_leaves_no_state_to_fenc
     assert_eq!(group.join("m", &["a"]), 2);
 }
 
+#[test]
+fn offsets_that_are_deleted_after_a_failed_initialization_start_with_the_reset() {
+    let mut group = Coordinators::new();
+    group.join("m", &["a"]);
+    group.complete(&[]);
+    group.host.add_partitions(1, "a", 2);
+    group.shares.image = group.host.image.clone();
+    group.join("m", &["a"]);
+    group.complete_after_outage(&[3]);
+    group.host.heartbeat(&heartbeat("g", "m", -1)).unwrap();
+    group.host.run(|it, env| it.delete_share_offsets(REQUEST, "g", &["a"], env));
+    group.complete(&[]);
+    let left = group.shares.shard.stats().share_partitions;
+
+    group.join("m", &["a"]);
+    group.complete(&[]);
+    assert_eq!((group.start_offsets(), left), ([-1, -1], 0));
+}
+
 /// In a new cluster all partitions fail, until the topic of share state exists.
 #[test]
 fn the_first_heartbeat_after_an_outage_retries_the_initialization_with_the_reset() {
