@@ -4,7 +4,7 @@ mod log;
 mod silent;
 
 use crate::WALL_CLOCK_LEAD_MS;
-use crate::events::events;
+use crate::events::{events, host_mistakes};
 use bytes::Bytes;
 use kafka_coordination::group::{
     ClassicGroupError, ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupEnv, GroupOutput,
@@ -442,4 +442,14 @@ fn a_missing_poll_is_named_only_if_a_loaded_coordinator_has_output() {
         let is_named = logged.iter().any(|it| it.contains("GroupCoordinator::poll"));
         assert_eq!(is_named, is_loaded && has_output, "{logged:?}");
     }
+}
+
+#[test]
+fn an_invalid_config_is_named() {
+    let new = |config| host_mistakes(|| GroupCoordinator::new(config)).1;
+    assert_eq!(
+        new(GroupConfig::default().with_consumer_assignors(Vec::new())),
+        ["GroupConfig::validate"]
+    );
+    assert_eq!(new(GroupConfig::default()), [""; 0]);
 }

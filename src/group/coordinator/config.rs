@@ -103,8 +103,8 @@ impl Default for GroupConfig {
 }
 
 impl GroupConfig {
-    /// The seed of hash tables with client-chosen keys. Use a random seed to resist hash flooding.
-    /// By default 0. No response depends on it.
+    /// Sets the seed of the hash tables, whose keys clients choose. By default it is
+    /// [random](crate#the-hash-seed) with the feature `std`, and 0 without it.
     #[must_use]
     pub const fn with_hash_seed(mut self, seed: u64) -> Self {
         self.offsets.hash_seed = seed;
