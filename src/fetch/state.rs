@@ -180,7 +180,9 @@ impl FetchCache {
     /// Returns everything that the cache keeps between fetches. O(cached partitions).
     ///
     /// Fetches in progress are not exported. If their contexts are finished in a cache that
-    /// imported the state, the responses are errors, and the clients ask for new sessions.
+    /// imported the state, the responses are errors, and the clients ask for new sessions. The count
+    /// of responses that [repeat too many partitions](CacheConfig::with_repeated_partitions_max)
+    /// starts again.
     pub fn export(&self) -> CacheState {
         let sessions = self.sessions.iter().map(|session| session.export(self.mark_all_count));
         let mut sessions: Vec<_> = sessions.collect();

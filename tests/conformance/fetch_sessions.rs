@@ -3,7 +3,8 @@
 
 use crate::fetch_params::fetch_params;
 use crate::fields::{Fields, check_eq, each_step, integer};
-use crate::runner::{Outcome, VectorSuite};
+use crate::pins;
+use crate::runner::{Outcome, VectorSuite, named_scenario};
 use crate::value::{TopicIds, columns, optional_string};
 use kafka_coordination::fetch::{
     CacheConfig, CacheState, ChangeTracking, ContextKind, FetchCache, FetchContext, FetchMetadata,
@@ -35,6 +36,9 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             }
             result.map_err(|error| format!("{error}\n  with changes tracked: {tracking:?}"))?;
             if tracking == ChangeTracking::On {
+                if replay.has_removed_abandoned {
+                    pins::report_divergence("abandoned session");
+                }
                 return Ok(replay.outcome);
             }
         }
@@ -65,6 +69,9 @@ struct Replay<'a> {
     /// The expected cache: counts of sessions, partitions and evictions, and the live sessions.
     totals: (u64, u64, u64),
     live_sessions: BTreeMap<String, ExpectedSession>,
+    eviction_ms: i64,
+    /// Whether the crate has removed sessions that Kafka keeps. The comparison ends there.
+    has_removed_abandoned: bool,
     outcome: Outcome,
 }
 
@@ -82,7 +89,7 @@ impl<'a> Replay<'a> {
             .with_first_shard(config.integer("next_shard")?)
             .with_hash_seed(seed)
             .with_change_tracking(tracking);
-        config.integer::<i64>("eviction_ms")?;
+        let eviction_ms = config.integer("eviction_ms")?;
         config.check_all_read()?;
         Ok(Self {
             cache: FetchCache::new(cache_config),
@@ -93,6 +100,8 @@ impl<'a> Replay<'a> {
             contexts: BTreeMap::new(),
             totals: (0, 0, 0),
             live_sessions: BTreeMap::new(),
+            eviction_ms,
+            has_removed_abandoned: false,
             outcome: Outcome::MatchesKafka,
         })
     }
@@ -101,7 +110,49 @@ impl<'a> Replay<'a> {
         self.session_ids_by_label.get(label).copied()
     }
 
+    /// The sessions that a step removes: a request that is not rejected removes those of other clients
+    /// that have been idle for over an hour and over the eviction threshold, in whole minutes.
+    fn abandoned_sessions(
+        &self,
+        op: &str,
+        step: &Fields<'_>,
+        expect: &Fields<'_>,
+    ) -> Result<Vec<i32>, String> {
+        if !["fetch", "begin"].contains(&op) || expect.string("context")? == "error" {
+            return Ok(Vec::new());
+        }
+        let (own, now) = (self.session(step)?, step.integer::<i64>("now")?);
+        let is_abandoned = |session: &ExpectedSession| {
+            let idle_minutes = now.div_euclid(60_000) - session.last_used_ms.div_euclid(60_000);
+            idle_minutes > 60 && idle_minutes > self.eviction_ms / 60_000 + 1
+        };
+        let abandoned = self.live_sessions.iter().filter(|(_, it)| is_abandoned(it));
+        Ok(abandoned.filter_map(|(label, _)| self.id_of(label)).filter(|&id| id != own).collect())
+    }
+
     fn step(&mut self, op: &str, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
+        if !self.has_removed_abandoned {
+            let abandoned = self.abandoned_sessions(op, step, expect)?;
+            if abandoned.is_empty() {
+                return self.compare_step(op, step, expect);
+            }
+            self.has_removed_abandoned = true;
+            drop(self.begin(step, expect, Monotonic::from_millis(step.integer("now")?))?);
+            let kept = self.cache.export().sessions.into_iter().map(|it| it.id);
+            let kept: Vec<_> = kept.filter(|id| abandoned.contains(id)).collect();
+            check_eq("abandoned sessions that are kept", &Vec::new(), &kept)?;
+        }
+        step.entries().for_each(drop);
+        expect.entries().for_each(drop);
+        Ok(())
+    }
+
+    fn compare_step(
+        &mut self,
+        op: &str,
+        step: &Fields<'_>,
+        expect: &Fields<'_>,
+    ) -> Result<(), String> {
         if let Some(deviation) = step.find("deviation") {
             check_eq("deviation", &"SESSION_ID_OUT_OF_RANGE", &deviation.as_str().unwrap_or(""))?;
             self.outcome = Outcome::Deviated;
@@ -408,4 +459,14 @@ fn with_optional_fields(mut read: PartitionRead, extra: &Value) -> Result<Partit
     }
     extra.check_all_read()?;
     Ok(read)
+}
+
+/// No vector of the repository leaves a session idle for so long.
+#[test]
+fn a_vector_diverges_where_another_session_has_been_idle_for_over_an_hour() {
+    let name = "classify/errors_are_looked_for_in_the_order_70_71_106";
+    let mut scenario = named_scenario("fetch_sessions/rules.jsonl", name).unwrap();
+    scenario["steps"][1]["now"] = 7_200_000.into();
+    assert_eq!(replay(&Fields::of(&scenario).unwrap()).err(), None);
+    assert!(pins::has_diverged());
 }

@@ -11,6 +11,8 @@
 //! | `change_tracking` | which partitions a fetch visits if the host marks those that change |
 //! | `shards` | evictions, and a cache for each shard |
 //! | `limits` | limits that Kafka does not have |
+//! | `flooding` | topic ids that a client has chosen to collide |
+//! | `abandoned` | sessions without a request for over an hour |
 //! | `aging` | months of clients that abandon their sessions |
 //! | `state` | export and import |
 //! | `sizes` | the size of a response with large counts and lengths |
@@ -47,6 +49,7 @@
 )]
 #![allow(clippy::struct_excessive_bools, reason = "a random operation has a flag for each choice")]
 
+mod abandoned;
 mod aging;
 mod allocations;
 mod change_tracking;
@@ -55,6 +58,8 @@ mod delayed;
 #[path = "../support/events.rs"]
 mod events;
 mod fetcher;
+#[cfg(feature = "std")]
+mod flooding;
 mod guide;
 mod host;
 mod limits;

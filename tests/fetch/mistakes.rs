@@ -259,3 +259,12 @@ fn the_mistakes_that_the_crate_cannot_see_have_the_documented_results() {
         assert_eq!((run.session.stats().invalid_responses, calls), (invalid_responses, vec![]));
     }
 }
+
+#[test]
+fn an_invalid_config_is_named() {
+    let new = |slots| {
+        host_mistakes(|| FetchCache::new(CacheConfig::default().with_slots(slots).unwrap())).1
+    };
+    assert_eq!(new(7), ["CacheConfig::validate"]);
+    assert_eq!(new(8), [""; 0]);
+}

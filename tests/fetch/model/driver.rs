@@ -151,6 +151,7 @@ pub(crate) fn config(cache_params: &CacheParams, tracking: ChangeTracking) -> Ca
         .with_cached_partitions_max(cache_params.limits.cached_partitions)
         .with_principal_sessions_max(cache_params.limits.principal_sessions)
         .with_repeated_partitions_max(cache_params.limits.repeated_partitions)
+        .with_large_repeats_max(cache_params.limits.large_repeats)
         .with_detached_max(
             cache_params.limits.detached_sessions,
             cache_params.limits.detached_partitions,

@@ -121,6 +121,8 @@ fn clock_step_ms() -> impl Strategy<Value = i64> {
         60 => select(&[1, 25, 50, 100, 101]),
         20 => 60..250_i64,
         20 => -120..0_i64,
+        // Around the hour after which an idle session is removed.
+        4 => select(&[60_000, 1_800_000, 3_600_000, 3_660_000, -3_660_000]),
         1 => select(&[i64::MIN, i64::MAX]),
     ]
 }
@@ -336,8 +338,8 @@ fn weighted_cache_params(rare: u32) -> impl Strategy<Value = CacheParams> {
     let principal_sessions = prop_oneof![6 => Just(u32::MAX), rare => select(&[0, 1, 1, 2, 2])];
     let repeated_partitions = prop_oneof![5 => Just(1000_u32), rare => 0..3_u32];
     let detached = select(&[(32, 1000), (32, 1000), (0, 1000), (1, 1000), (2, 3), (32, 0)]);
-    let limits =
-        (session_partitions, cached_partitions, principal_sessions, repeated_partitions, detached);
+    let repeats = (repeated_partitions, select(&[1, 1, 2, 3]));
+    let limits = (session_partitions, cached_partitions, principal_sessions, repeats, detached);
     let slots = prop_oneof![1 => Just(0_u32), 12 => 1..4_u32, 2 => Just(8)];
     let only_shard = prop_oneof![4 => Just(None), rare => (0..8_u32).prop_map(Some)];
     (shards, slots, first_shard, only_shard, any::<u64>(), limits).prop_map(
@@ -353,7 +355,8 @@ fn weighted_cache_params(rare: u32) -> impl Strategy<Value = CacheParams> {
                 session_partitions: limits.0,
                 cached_partitions: limits.1,
                 principal_sessions: limits.2,
-                repeated_partitions: limits.3,
+                repeated_partitions: limits.3.0,
+                large_repeats: limits.3.1,
                 detached_sessions: limits.4.0,
                 detached_partitions: limits.4.1,
             },

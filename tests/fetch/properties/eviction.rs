@@ -28,6 +28,7 @@ const fn cache_params(slots: u32, eviction_ms: i64) -> CacheParams {
             cached_partitions: u64::MAX,
             principal_sessions: u32::MAX,
             repeated_partitions: u32::MAX,
+            large_repeats: 1,
             detached_sessions: 0,
             detached_partitions: 0,
         },

@@ -12,8 +12,8 @@
 //! - **FS-5** A consumer's session never evicts a follower's session that is not stale.
 //! - **FS-6** Creating a session removes at most one other; a rejected creation removes at most a
 //!   stale one, which counts against a limit.
-//! - **FS-7** The eviction count is the number of requests that evicted a session. Closing a
-//!   session is not an eviction.
+//! - **FS-7** The eviction count is the number of sessions that were evicted for a new one, or were
+//!   idle for over an hour. Closing a session is not an eviction.
 //! - **FS-8** No session is empty after it has accepted a request; epochs are 1 to 2147483647.
 //! - **FS-9** Replaying an accepted request gets `INVALID_FETCH_SESSION_EPOCH` and changes nothing.
 //! - **FS-10** A request that gets `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH` or

@@ -129,6 +129,8 @@ pub(crate) struct Session {
     pub(crate) epoch: i32,
     /// -1 until the session is first touched.
     pub(crate) cached_size: i64,
+    /// How many of the last responses have each repeated too many partitions.
+    pub(crate) large_repeats: u16,
     /// Whether the last accepted request has no response yet.
     pub(crate) is_waiting: bool,
     /// Whether the cache has kept nothing to finish that request with.

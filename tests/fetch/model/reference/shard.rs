@@ -123,7 +123,7 @@ impl Shard {
             session.borrow_mut().is_lost = true;
         }
         for session in &mut self.sessions {
-            let copy = Session { is_waiting: false, ..session.borrow().clone() };
+            let copy = Session { is_waiting: false, large_repeats: 0, ..session.borrow().clone() };
             session.borrow_mut().is_lost = true;
             *session = Rc::new(RefCell::new(copy));
         }
