@@ -81,6 +81,6 @@ fn longest_call(mut host: Host, mut manager: TopologyManager, groups: usize) -> 
     let start = Instant::now();
     manager.written(operation, Ok(()), &&host.groups, &mut SeededRandom::new(1), now);
     let written_time = start.elapsed();
-    assert_eq!(manager.stats().plugin_calls, groups as u64);
+    assert_eq!(manager.stats().plugin_calls, groups.min(100) as u64, "a cleanup runs in parts");
     start_time.max(written_time)
 }

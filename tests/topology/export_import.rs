@@ -13,7 +13,8 @@ use kafka_coordination::topology::{
 
 /// Returns a manager that waits for the plugin, in a push of `a` and in a cleanup of `b` and `c`.
 fn state() -> (TopologyManager, TopologyState) {
-    let (mut manager, now) = (manager(Fencing::Tokens, None), at_ms(0));
+    // The stored sample has this timeout for all calls.
+    let (mut manager, now) = (manager(Fencing::Tokens, Some(600_000)), at_ms(0));
     let [live, empty] =
         [Life::Live, Life::Empty].map(|life| UniformGroups(SingleGroup::new(-2, life).0.unwrap()));
     _ = manager.heartbeat(&Heartbeat { group_id: "a", ..heartbeat() }, &live, &mut ZeroRandom, now);

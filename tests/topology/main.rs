@@ -25,6 +25,7 @@ mod export_import;
 mod fixtures;
 mod guide;
 mod invariants;
+mod large_cleanups;
 mod memory;
 mod mistakes;
 mod monitoring;
@@ -44,4 +45,5 @@ mod streams_broker;
 #[path = "../support/streams_group.rs"]
 #[allow(dead_code, reason = "each test program uses a part of the module")]
 mod streams_host;
+mod timeouts;
 mod unload;

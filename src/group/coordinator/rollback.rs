@@ -485,7 +485,7 @@ mod tests {
         flush(groups, Ok(()), env);
         create(groups, &new, env);
         let check = steps_of(|| manager.written(operation, Ok(()), &&*groups, env.random, now));
-        assert_eq!(manager.stats().plugin_calls, count as u64);
+        assert_eq!(manager.stats().plugin_calls, count.min(100) as u64, "a cleanup runs in parts");
 
         store(groups, &described, -1, env);
         flush(groups, Err(ErrorCode::NotEnoughReplicas), env);

@@ -255,7 +255,7 @@ impl Broker {
             return;
         }
         let (config, streams) = (self.config.clone(), config_without_delays());
-        let mut shard = Shard::new(config.clone(), streams.clone(), self.fencing, 7);
+        let mut shard = Shard::new(config.clone(), streams.clone(), self.fencing);
         if !self.declares_plugin {
             shard.groups = GroupCoordinator::new(config.with_streams_groups(streams));
         }

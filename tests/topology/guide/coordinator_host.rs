@@ -20,14 +20,11 @@ struct Shard {
 }
 
 impl Shard {
-    fn new(config: GroupConfig, streams: StreamsConfig, fencing: Fencing, hash_seed: u64) -> Self {
+    fn new(config: GroupConfig, streams: StreamsConfig, fencing: Fencing) -> Self {
         // Without this, the coordinator removes groups whose descriptions are still in the plugin.
         let config = config.with_streams_groups(streams.with_description_plugin(true));
         let topology = TopologyConfig::default().with_plugin(Plugin::Present(fencing));
-        Self {
-            groups: GroupCoordinator::new(config.with_hash_seed(hash_seed)),
-            manager: TopologyManager::new(topology.with_hash_seed(hash_seed)),
-        }
+        Self { groups: GroupCoordinator::new(config), manager: TopologyManager::new(topology) }
     }
 
     /// Call this after the replay.

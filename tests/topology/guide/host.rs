@@ -35,11 +35,10 @@ impl Descriptions {
         shard: &impl Shard,
         leader_epoch: i32,
         fencing: Fencing,
-        hash_seed: u64,
         now: Monotonic,
     ) -> Result<Self, TopologyLoadError> {
         let config = TopologyConfig::default().with_plugin(Plugin::Present(fencing));
-        let manager = TopologyManager::new(config.with_hash_seed(hash_seed));
+        let manager = TopologyManager::new(config);
         let mut descriptions = Self { manager, uncommitted: VecDeque::new() };
         descriptions.manager.loaded(leader_epoch, now)?;
         for group_id in shard.streams_group_ids() {

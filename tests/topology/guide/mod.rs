@@ -206,7 +206,7 @@ impl Broker {
                 group.belief.stored = StoredEpoch::None;
             }
         }
-        let loaded = Descriptions::load(&self.log, self.leader_epoch, self.fencing, 7, self.now);
+        let loaded = Descriptions::load(&self.log, self.leader_epoch, self.fencing, self.now);
         self.descriptions = Some(loaded.unwrap());
     }
 

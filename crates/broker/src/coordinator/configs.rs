@@ -30,10 +30,8 @@ pub(super) fn groups(args: &Args) -> Result<GroupConfig, GroupConfigError> {
 /// previous shard: a cluster's plugin fences them, and on a single node they complete under their
 /// shard's lock.
 pub(super) fn topology(args: &Args) -> TopologyConfig {
-    let fencing =
-        if args.is_clustered() { Fencing::Tokens } else { Fencing::Lifetime { lifetime_ms: 0 } };
     let config = TopologyConfig::default()
-        .with_plugin(Plugin::Present(fencing))
+        .with_plugin(Plugin::Present(Fencing::Tokens))
         .with_call_timeout_ms(PLUGIN_TIMEOUT_MS);
     let name = "offsets.retention.check.interval.ms";
     args.static_config().with(config, name, TopologyConfig::with_cleanup_interval_ms)
