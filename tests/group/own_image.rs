@@ -15,7 +15,7 @@ const SECOND: TopicId = TopicId::from_u128(2);
 const BROKER: i32 = 1;
 const REGEX: &str = "ev-.*";
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Image {
     offset: i64,
     topics: BTreeMap<&'static str, (TopicId, Vec<[i32; 1]>)>,
@@ -198,6 +198,21 @@ fn an_added_partition_is_assigned_and_the_offsets_stay() {
         assert_eq!(host.assigned, [(FIRST, 0), (FIRST, 1)]);
         assert!(host.groups.has_offsets("g"));
     });
+}
+
+#[test]
+fn an_added_partition_is_assigned_although_a_heartbeat_had_the_previous_image() {
+    let mut host = Host::new(false, 0);
+    let previous = host.image.clone();
+    host.image.offset += 1;
+    host.image.topics.insert("ev-0", (FIRST, vec![[BROKER]; 2]));
+    let changes = ImageChanges::new([("ev-0", Some(FIRST), Some(FIRST))], &[]);
+    host.call(|groups, env| groups.image_changed(&changes, env));
+    let current = std::mem::replace(&mut host.image, previous);
+    host.run();
+    host.image = current;
+    host.run();
+    assert_eq!(host.assigned, [(FIRST, 0), (FIRST, 1)]);
 }
 
 #[test]

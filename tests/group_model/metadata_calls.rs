@@ -1,5 +1,6 @@
 //! Exhaustive checks of `GroupMetadata`: each call in each kind of state, and each order of calls.
 
+use crate::reference::RESERVED_HASH;
 use kafka_coordination::Monotonic;
 use kafka_coordination::group::{
     GroupChange, GroupMetadata, GroupMetadataError, GroupMetadataState, GroupUpdate, MetadataHash,
@@ -8,7 +9,8 @@ use kafka_coordination::group::{
 use std::collections::{HashSet, VecDeque};
 
 const EPOCHS: [i32; 5] = [i32::MIN, -1, 0, i32::MAX - 1, i32::MAX];
-const HASHES: [MetadataHash; 2] = [MetadataHash::NONE, MetadataHash::from_i64(i64::MIN)];
+const RESERVED: MetadataHash = MetadataHash::from_i64(RESERVED_HASH);
+const HASHES: [MetadataHash; 3] = [MetadataHash::NONE, MetadataHash::from_i64(i64::MAX), RESERVED];
 const TIMES: [Monotonic; 4] = [
     Monotonic::from_millis(i64::MIN),
     Monotonic::from_millis(-1),
@@ -70,6 +72,12 @@ fn states() -> Vec<GroupMetadataState> {
     states
 }
 
+/// A group is current before a written deadline, unless it has stored the reserved hash.
+fn is_current(state: GroupMetadataState, now: Monotonic) -> bool {
+    let written = state.deadline.filter(|it| it.epoch <= state.epoch && !state.is_refresh_lost);
+    written.is_some_and(|deadline| now < deadline.at) && state.metadata_hash != RESERVED
+}
+
 #[test]
 fn any_state_is_imported_and_is_current_only_before_a_written_deadline() {
     for state in states() {
@@ -79,10 +87,8 @@ fn any_state_is_imported_and_is_current_only_before_a_written_deadline() {
             (group.epoch(), group.metadata_hash(), group.deadline()),
             (state.epoch, state.metadata_hash, state.deadline)
         );
-        let written = state.deadline.filter(|it| it.epoch <= state.epoch && !state.is_refresh_lost);
         for now in TIMES {
-            let is_current = written.is_some_and(|deadline| now < deadline.at);
-            assert_eq!(group.has_expired(now), !is_current, "{state:?} at {now:?}");
+            assert_eq!(group.has_expired(now), !is_current(state, now), "{state:?} at {now:?}");
         }
         group.request_refresh();
         assert_eq!(group.export(), GroupMetadataState { deadline: None, ..state });
@@ -113,6 +119,13 @@ fn state_after(
     hash: MetadataHash,
     now: Monotonic,
 ) -> Option<GroupMetadataState> {
+    if hash == RESERVED && cause != Cause::StreamsLeave {
+        // It completes no refresh. A heartbeat leaves a due one as it is, and all else stores the hash.
+        if cause != Cause::Heartbeat || is_current(state, now) {
+            (state.epoch, state.metadata_hash) = (state.epoch.checked_add(1)?, RESERVED);
+        }
+        return Some(state);
+    }
     if cause != Cause::Heartbeat || hash != state.metadata_hash {
         state.epoch = state.epoch.checked_add(1)?;
     }
@@ -148,6 +161,9 @@ fn check_update(state: GroupMetadataState, cause: Cause, hash: MetadataHash, now
     );
     assert_eq!(group.commit(update), Ok(()), "{input:?}");
     assert_eq!(group.export(), expected, "{input:?}");
+    if hash == RESERVED && cause != Cause::StreamsLeave {
+        assert!(group.has_expired(now), "{input:?}");
+    }
 }
 
 #[test]
@@ -169,6 +185,8 @@ enum Step {
     ChangeTopics,
     /// The host decides and commits.
     Update(Cause),
+    /// The same, with an outdated image.
+    UpdateOutdated(Cause),
     /// The host decides, and keeps the update.
     Decide(Cause),
     /// The host commits the update that it has kept, perhaps once more.
@@ -253,6 +271,9 @@ impl Host {
                 }
             }
             Step::Update(cause) => host.commit(self.decide(cause)?),
+            Step::UpdateOutdated(cause) => {
+                host.group.commit(cause.decide(&self.group, RESERVED, NOW).ok()?).unwrap();
+            }
             Step::Decide(cause) => host.kept = Some(self.decide(cause)?),
             Step::Commit => host.commit(self.kept?),
             Step::Persist => host.durable = (self.group.epoch(), self.group.metadata_hash()),
@@ -271,6 +292,7 @@ impl Host {
 fn in_any_order_of_calls_a_group_has_the_hash_of_its_topics_or_has_expired() {
     let mut steps = vec![Step::ChangeTopics, Step::Commit, Step::Persist, Step::RollBack];
     steps.extend(Cause::ALL.map(Step::Update));
+    steps.extend(Cause::ALL.map(Step::UpdateOutdated));
     steps.extend(Cause::ALL.map(Step::Decide));
     steps.push(Step::Import);
     let durable = (i32::MAX - 3, MetadataHash::NONE);

@@ -5,6 +5,9 @@ use kafka_coordination::TopicId;
 use kafka_coordination::metadata::{MetadataImage, TopicView};
 use uuid::Uuid;
 
+/// The metadata hash that stands for an image which may lack a change of the group's topics.
+pub(crate) const RESERVED_HASH: i64 = i64::MIN;
+
 /// Sorts names as Java does.
 pub(crate) fn sort_names(names: &mut [&str]) {
     names.sort_by(|one, other| one.encode_utf16().cmp(other.encode_utf16()));

@@ -3,7 +3,7 @@
 
 use crate::choices::Choices;
 use crate::host_image::{BROKERS, HostImage, NAMES};
-use crate::reference::{self, sort_names};
+use crate::reference::{self, RESERVED_HASH, sort_names};
 use crate::seed::{cases, exact_seeds};
 use kafka_coordination::TopicName;
 use kafka_coordination::group::{GroupSubscription, Subscriptions, SubscriptionsError, TopicHash};
@@ -28,6 +28,10 @@ struct Model {
     /// The offset of the last update's image.
     offset: Option<i64>,
     computed_hashes: u64,
+    /// For each group, the offset of the last update when that or a subscription last changed its topics.
+    changed_at: BTreeMap<Name, Option<i64>>,
+    /// The offset of each image in which a topic was looked up, since all hashes were last removed.
+    looked_up_at: BTreeSet<i64>,
 }
 
 impl Model {
@@ -47,6 +51,9 @@ impl Model {
     fn subscribe(&mut self, group: Name, mut topics: Vec<Name>, keeps_hashes: bool) {
         sort_names(&mut topics);
         topics.dedup();
+        if topics != self.topics(group) {
+            self.changed_at.insert(group, self.offset);
+        }
         let old_topics = self.groups.insert(group, topics).unwrap_or_default();
         self.groups.retain(|_, topics| !topics.is_empty());
         for topic in old_topics {
@@ -57,8 +64,20 @@ impl Model {
         }
     }
 
+    /// An image may lack a change of the group's topics if it is older than their last change. It may
+    /// also if it is older than a cached image whose changes have not been reported yet.
+    fn may_lack_a_change(&self, group: &str, image: &HostImage) -> bool {
+        let is_before_change =
+            self.changed_at.get(group).is_some_and(|&it| Some(image.offset) < it);
+        let is_unreported = |&offset: &i64| Some(offset) > self.offset && offset > image.offset;
+        is_before_change || self.looked_up_at.iter().any(is_unreported)
+    }
+
     /// Returns the hash, and the number of topics that had to be looked up.
     fn metadata_hash(&mut self, group: &str, image: &HostImage) -> (i64, usize) {
+        if self.groups.contains_key(group) && self.may_lack_a_change(group, image) {
+            return (RESERVED_HASH, 0);
+        }
         let (mut hashes, mut lookups) = (Vec::new(), 0);
         for name in self.topics(group) {
             if let Some(lookup) = self.cache.get(name) {
@@ -66,6 +85,7 @@ impl Model {
                 continue;
             }
             lookups += 1;
+            self.looked_up_at.insert(image.offset);
             let hash = reference::topic_hash(image, name);
             hashes.extend(hash);
             self.computed_hashes += u64::from(hash.is_some());
@@ -89,9 +109,14 @@ impl Model {
 
     /// Returns the groups of the topics.
     fn invalidate(&mut self, topics: &[Name], image: &HostImage) -> Vec<Name> {
-        self.offset = Some(image.offset);
+        if self.offset.replace(image.offset).is_none() {
+            // Nothing is known of the changes before the first update.
+            self.changed_at.extend(self.groups.keys().map(|&group| (group, self.offset)));
+        }
         self.cache.retain(|name, _| !topics.contains(name));
-        self.subscribers(topics)
+        let groups = self.subscribers(topics);
+        self.changed_at.extend(groups.iter().map(|&group| (group, self.offset)));
+        groups
     }
 
     fn import(subscriptions: &[(Name, Vec<Name>)]) -> Result<Self, SubscriptionsError> {
@@ -218,6 +243,17 @@ impl Host {
             expected,
             "the hash and lookups of {group:?}"
         );
+        if hash == RESERVED_HASH {
+            return;
+        }
+        if self.model.offset.is_some() && index <= self.reported {
+            // Whatever is cached, the hash is that of the image from which the host assigns partitions.
+            assert_eq!(
+                hash,
+                reference::metadata_hash(image, self.model.topics(group)),
+                "{group:?}"
+            );
+        }
         if self.model.offset.is_none() {
             // The first update has to cover the changes since each image that was used.
             self.reported = self.reported.min(index);
@@ -271,6 +307,7 @@ impl Host {
         let index = self.recent_image();
         let groups =
             self.subscriptions.refresh_all(&self.images[index]).map(String::from).collect();
+        self.model.looked_up_at.clear();
         let expected = self.model.invalidate(&NAMES, &self.images[index]);
         self.updated(index, groups, expected);
     }
