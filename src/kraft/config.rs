@@ -149,7 +149,7 @@ impl ReplicaConfig {
     }
 
     /// Checks that a replica can work with this config. Call it at startup:
-    /// [`Replica::start`](crate::kraft::Replica::start) accepts any values, as Kafka does.
+    /// [`Replica::start`](crate::kraft::Replica::start) only logs a warning, and goes on.
     ///
     /// The fetch timeout and the request timeout must exceed `fetch_max_wait_ms`, or each fetch of
     /// an idle log would time out.

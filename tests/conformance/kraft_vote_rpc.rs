@@ -14,8 +14,12 @@ use host::Host;
 use kafka_coordination::kraft::inside::EpochState;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex, OffsetAndEpoch};
 use kafka_coordination::kraft::message::Node;
-use kafka_coordination::kraft::voters::{KRaftVersion, ListenerName, SupportedVersions, VoterSet};
-use kafka_coordination::kraft::{Persist, QuorumConfig, ReplicaConfig, ReplicaRole, Storage};
+use kafka_coordination::kraft::voters::{
+    KRaftVersion, ListenerName, ReplicaKey, SupportedVersions, VoterSet,
+};
+use kafka_coordination::kraft::{
+    Persist, QuorumConfig, ReplicaConfig, ReplicaRole, StartReplicaError, Storage,
+};
 use kafka_coordination::{Monotonic, Random};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
@@ -28,7 +32,14 @@ pub(crate) const SUITE: VectorSuite =
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let initial = scenario.object("initial")?;
     let mut random = recorded_random(&initial, None)?;
-    let mut host = start(scenario, &mut random)?;
+    let started = start(scenario, &mut random);
+    if has_lost_its_election_state(scenario)? {
+        pins::report_divergence("election state lost");
+        scenario.entries().for_each(drop);
+        let refusal = StartReplicaError::ElectionStateLost.to_string();
+        return check_eq("start", &Some(refusal), &started.err()).map(|()| Outcome::MatchesKafka);
+    }
+    let mut host = started?;
     let diverges_at = scenario.find("deviation_from_step").map(integer::<usize>).transpose()?;
     let mut expected_state = ExpectedState::default();
     host.execute_effects(&mut random);
@@ -51,6 +62,22 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             .map_err(|error| format!("step {number} ({}): {error}", step["op"]))?;
     }
     Ok(Outcome::MatchesKafka)
+}
+
+/// Whether a replica that may vote, and is not the only voter, has records but no election state. Kafka
+/// starts it.
+fn has_lost_its_election_state(scenario: &Fields<'_>) -> Result<bool, String> {
+    let config = scenario.object("config")?;
+    let Some(id) = optional_integer(config.value("local_id")?)? else { return Ok(false) };
+    let directory_id = optional_directory(config.value("local_directory_id")?)?;
+    let listed = match scenario.value("bootstrap_voters")?.as_array() {
+        Some(listed) => listed,
+        None => scenario.list("static_voters")?,
+    };
+    Ok(config.boolean("can_become_voter")?
+        && scenario.value("stored")?.is_null()
+        && !scenario.list("log")?.is_empty()
+        && !voters(listed)?.is_only_voter(&ReplicaKey { id, directory_id }))
 }
 
 fn start(scenario: &Fields<'_>, random: &mut RecordedRandom) -> Result<Host, String> {
@@ -389,5 +416,15 @@ fn a_vector_diverges_where_a_replica_acts_on_its_uncommitted_removal() {
         "state": {"name": "Unattached"},
     }));
     assert!(replay(&Fields::of(&scenario).unwrap()).is_ok());
+    assert!(pins::has_diverged());
+}
+
+/// No vector of the repository starts a voter in this state.
+#[test]
+fn a_vector_diverges_where_a_voter_has_lost_its_election_state() {
+    let name = "vote: same epoch, up to date in Unattached";
+    let mut scenario = named_scenario("kraft_vote_rpc/handmade.jsonl", name).unwrap();
+    scenario["stored"] = Value::Null;
+    assert_eq!(replay(&Fields::of(&scenario).unwrap()).err(), None);
     assert!(pins::has_diverged());
 }

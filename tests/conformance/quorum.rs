@@ -3,6 +3,8 @@
 
 use crate::fields::{Fields, check_eq};
 use crate::pins;
+use kafka_coordination::Monotonic;
+use kafka_coordination::kraft::voter_changes::{Leader, LeaderError};
 #[cfg(feature = "std")]
 use kafka_coordination::kraft::voters::DirectoryId;
 use kafka_coordination::kraft::voters::{
@@ -166,4 +168,24 @@ pub(crate) fn supported_versions(fields: &Fields<'_>) -> Result<SupportedVersion
     let (min, max) =
         (fields.integer("min_supported_version")?, fields.integer("max_supported_version")?);
     SupportedVersions::new(min, max).map_err(|error| error.to_string())
+}
+
+/// Records a fetch from a leader whose log ends at `end`. Kafka counts an offset
+/// beyond that end, and the crate must refuse it.
+pub(crate) fn fetch(
+    leader: &mut Leader,
+    replica: ReplicaKey,
+    offset: i64,
+    end: i64,
+    now: Monotonic,
+) -> Result<Result<Option<i64>, LeaderError>, String> {
+    let result = leader.fetched(replica, offset, now);
+    if offset > end && replica.id >= 0 && replica.id != leader.local().key.id {
+        // After an earlier deviation, the vector may have another leader, with another log.
+        if !pins::has_diverged() {
+            check_eq("fetch", &Err(LeaderError::BeyondEnd { offset, end }), &result)?;
+        }
+        pins::report_divergence("fetch beyond the end");
+    }
+    Ok(result)
 }

@@ -2,13 +2,13 @@
 
 use crate::nodes::{endpoints, key, key_with_directory, listener};
 use crate::quorum::{
-    CHECK_QUORUM_MS, Quorum, REQUEST_TIMEOUT_MS, SUPPORTS_ALL_VERSIONS, add_voter,
+    CHECK_QUORUM_MS, CLUSTER, Quorum, REQUEST_TIMEOUT_MS, SUPPORTS_ALL_VERSIONS, add_voter,
 };
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter};
 use kafka_coordination::kraft::voter_changes::{
     ChangeConfig, Connection, ProbeOutcome, VoterChanges,
 };
-use kafka_coordination::kraft::voters::{KRaftVersion, SupportedVersions};
+use kafka_coordination::kraft::voters::{Endpoint, Endpoints, KRaftVersion, SupportedVersions};
 use kafka_coordination::{ErrorCode, Monotonic};
 
 /// The leader of voters 1 and 2, which has committed its epoch. Observer 3 has caught up.
@@ -256,4 +256,18 @@ fn stats_count_accepted_changes_by_their_outcome() {
     let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     quorum.catch_up(key(2));
     assert_eq!(counts(&quorum), (false, 1, 1, 1));
+}
+
+/// The names in a decoded request are in upper case.
+#[test]
+fn a_default_listener_in_lower_case_is_found_in_either_case() {
+    for name in ["CONTROLLER", "controller"] {
+        let mut quorum = with_observer();
+        quorum.changes = VoterChanges::new(ChangeConfig::new(CLUSTER, "controller".into()));
+        let endpoint = Endpoint::new(name, "host-3", 9_003);
+        let endpoints = Endpoints::new([endpoint.clone()]);
+        let request = quorum.add(&AddVoter { endpoints, ..add_voter(key(3)) });
+        assert_eq!(quorum.error_code(request), None, "{name}");
+        assert_eq!(quorum.api_versions_requests[0].endpoint, endpoint);
+    }
 }

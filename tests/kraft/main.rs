@@ -8,7 +8,8 @@
 //! | the calls that spare a host its own code; the example host through crashes | `recovery`, `requests`, `example_host` |
 //! | one leader | `leadership`, `appends`, `fetches`, `administration`, `replica_changes`, `resignation` |
 //! | several replicas, one of which is being removed | `removed_voters` |
-//! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `rejected_changes`, `new_leaders`, `upgrade`, `leader_state` |
+//! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `rejected_changes`, `new_leaders`, `upgrade`, `leader_state`, `wrong_reports` |
+//! | the guide's code for voter changes, under a Raft of its own | `guide` |
 //! | persistent state and formats | `quorum_state`, `voters`, `control_log`, `log_index`, `records`, `format` |
 //! | invariants under random input | `voter_invariants`, `leader_invariants`, `change_invariants`, `upgrade_invariants`, `any_input` |
 //! | comparisons with a model | `voter_set_model`, `control_log_model`, `change_model` |
@@ -91,4 +92,5 @@ mod voter_set_model;
 mod voters;
 mod votes;
 mod wrong_calls;
+mod wrong_reports;
 mod zero_timeouts;

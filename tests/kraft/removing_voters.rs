@@ -16,7 +16,10 @@ fn a_leader_resigns_when_its_removal_is_committed_late() {
     assert!(!quorum.has_pending_change());
     assert!(!quorum.leader.is_resignation_requested());
     quorum.catch_up(key(2));
-    assert!(quorum.leader.is_resignation_requested());
+    assert!(quorum.has_resigned);
+    // The fixture checks that the effect comes only once.
+    quorum.append_data();
+    quorum.catch_up(key(2));
 }
 
 #[test]

@@ -8,7 +8,6 @@ use crate::node::{Release, key};
 use crate::rng::Rng;
 use crate::scenario_config::ScenarioConfig;
 use crate::stuck::{StuckReason, stuck_reason};
-use crate::transitions::expect_mistake;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
@@ -16,8 +15,10 @@ use kafka_coordination::kraft::message::{
     Answer, BatchContent, BeginQuorumEpochRequest, LogBatch, PartitionAnswer, Request, Response,
     VoteRequest,
 };
-use kafka_coordination::kraft::voters::{Endpoints, VoterSet};
-use kafka_coordination::kraft::{Correlation, ReplicaRole};
+use kafka_coordination::kraft::voters::{Endpoints, KRaftVersion, VoterSet};
+use kafka_coordination::kraft::{
+    Correlation, ElectionState, Persist, ReplicaRole, StartReplicaError,
+};
 
 /// The sender of all messages.
 const PEER: usize = 1;
@@ -137,7 +138,8 @@ fn leaders_without_endpoints() -> Vec<Scenario> {
     all
 }
 
-/// A node that has lost its election state but kept its log.
+/// A node that has lost its election state but kept its log. It starts only once it has such a state
+/// again, here an outdated one.
 fn lost_election_state() -> Scenario {
     let mut cluster = Cluster::with_config(ScenarioConfig::fault_free(), Rng::new(1), None, false);
     let node = &mut cluster.nodes[0];
@@ -148,7 +150,11 @@ fn lost_election_state() -> Scenario {
     let batch = LogBatch { base_offset: 0, last_offset: 0, epoch: 3, content };
     node.disk.append(batch).expect("it continues the log");
     node.disk.flush(1);
-    expect_mistake("ReplicaEffect::Persist", || cluster.start(0).expect("it starts"));
+    let refusal = cluster.start(0).expect_err("it could vote twice");
+    assert!(refusal.ends_with(&StartReplicaError::ElectionStateLost.to_string()), "{refusal}");
+    let election = ElectionState::with_unknown_leader(1, []);
+    cluster.nodes[0].disk.persist(&Persist { election, version: KRaftVersion::V1 });
+    cluster.start(0).expect("it starts");
     assert_eq!(cluster.nodes[0].state.epoch, 3);
     Scenario { cluster, node: 0 }
 }

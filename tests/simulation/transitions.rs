@@ -6,7 +6,7 @@
 
 use kafka_coordination::kraft::ReplicaRole;
 use kafka_coordination::kraft::inside::EpochState;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::fmt::{Debug, Write};
 use std::sync::OnceLock;
 use tracing::field::{Field, Visit};
@@ -31,15 +31,13 @@ impl State {
 thread_local! {
     static ENTERED_STATES: RefCell<Vec<State>> = const { RefCell::new(Vec::new()) };
     static DAMAGE: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
-    static EXPECTED_MISTAKE: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
 /// The target of the warnings of damage to the quorum.
 const DAMAGE_TARGET: &str = "kafka_coordination::kraft::replica::damage";
 
 /// A subscriber that records only transitions and warnings of damage. The simulated hosts make all calls
-/// that they must, so it panics if the crate reports a mistake of a host, unless a scenario makes it on
-/// purpose.
+/// that they must, so it panics if the crate reports a mistake of a host.
 struct TransitionSubscriber;
 
 impl Subscriber for TransitionSubscriber {
@@ -63,10 +61,7 @@ impl Subscriber for TransitionSubscriber {
         if event.metadata().target() == DAMAGE_TARGET {
             return DAMAGE.with_borrow_mut(|warnings| warnings.push(fields.message));
         }
-        if !fields.host_must.is_empty() {
-            let named = fields.host_must.trim_matches('"');
-            return assert_eq!(Some(named), EXPECTED_MISTAKE.take(), "a mistake of the host");
-        }
+        assert_eq!(fields.host_must, "", "a mistake of the host");
         ENTERED_STATES.with_borrow_mut(|entered| entered.push(fields.state()));
     }
 
@@ -135,11 +130,4 @@ pub(crate) fn take() -> Vec<State> {
 /// Returns the messages of the warnings of damage since the last call.
 pub(crate) fn take_damage() -> Vec<String> {
     DAMAGE.take()
-}
-
-/// Runs a step in which the crate has to report exactly this mistake of the host.
-pub(crate) fn expect_mistake(host_must: &'static str, step: impl FnOnce()) {
-    EXPECTED_MISTAKE.set(Some(host_must));
-    step();
-    assert_eq!(EXPECTED_MISTAKE.take(), None, "the mistake is not reported");
 }
