@@ -7,12 +7,14 @@
     clippy::indexing_slicing,
     clippy::panic,
     clippy::std_instead_of_alloc,
+    clippy::std_instead_of_core,
     reason = "a test has the standard library, may panic, and its numbers are small"
 )]
 
 mod choices;
 mod distinct_topics;
 mod driver;
+mod guide;
 mod hasher_calls;
 mod hashes;
 mod host_image;

@@ -51,6 +51,7 @@ mod example_host;
 mod fetches;
 mod follower;
 mod format;
+mod guide;
 mod invalid_messages;
 mod lasting_failures;
 mod leader_invariants;
