@@ -185,6 +185,20 @@ fn a_transaction_needs_its_verification_and_a_failed_one_is_not_overtaken() {
 }
 
 #[test]
+fn a_batch_that_finds_no_room_for_its_producer_is_not_overtaken() {
+    let mut partition = Partition::new(Disk::default(), 1);
+    partition.states.reconfigure(partition.states.config().clone().with_producers_max(1).unwrap());
+    assert_eq!(partition.send(transactional(7, 0)), Ok(0));
+    let first = partition.send(header(8, 0));
+    assert_eq!(partition.end(7, MarkerKind::Commit), Ok(1..2));
+    // On a connection that stays open, the next batch is on its way already.
+    if first != Err(BatchRejection::Close) {
+        assert_eq!(partition.send(header(8, 1)), first);
+    }
+    assert_eq!([0, 1].map(|it| partition.send(header(8, it))), [Ok(2), Ok(3)]);
+}
+
+#[test]
 fn consumers_wait_for_a_transaction_index_that_cannot_be_written() {
     let mut partition = Partition::with_checkpoint();
     partition.log.calls_left.set(Some(0));
