@@ -35,7 +35,7 @@ fn load_tail(
 ) -> Result<(), Box<dyn Error>> {
     let mut replay = producers.begin_load(log.offsets().start, now)?;
     let from = match log.read_checkpoint()? {
-        Some(bytes) => replay.restore(&bytes)?,
+        Some(bytes) => replay.restore(&bytes)?.min(log.offsets().end),
         None => log.offsets().start,
     };
     for batches in log.read_from(from) {

@@ -25,7 +25,9 @@ impl CheckpointedLog for Disk {
     }
 
     fn read_from(&mut self, offset: i64) -> impl Iterator<Item = std::io::Result<Vec<u8>>> {
-        let error = self.is_unreadable.then(|| Err(std::io::ErrorKind::TimedOut.into()));
+        // Like Kafka's log, it fails for an offset beyond its end.
+        let fails = self.is_unreadable || offset > self.offsets().end;
+        let error = fails.then(|| Err(std::io::ErrorKind::TimedOut.into()));
         let first = self.batches_below(offset).max(self.deleted);
         let batches = self.batches[first..].iter().inspect(|_| self.batches_read += 1);
         batches.cloned().map(Ok).chain(error)
@@ -125,10 +127,10 @@ fn only_its_own_error_deletes_a_checkpoint() {
 #[test]
 fn a_checkpoint_beyond_the_end_of_the_log_is_deleted() {
     let (mut disk, mut producers) = filled();
-    send(&mut disk, &mut producers, 100);
-    disk.committed = 101;
-    assert_eq!(store_checkpoint(&mut disk, &mut producers).unwrap(), Some(101));
-    disk.batches.pop();
+    (100..102).for_each(|sequence| _ = send(&mut disk, &mut producers, sequence));
+    disk.committed = 102;
+    assert_eq!(store_checkpoint(&mut disk, &mut producers).unwrap(), Some(102));
+    disk.batches.truncate(100);
     assert_eq!(restart(&mut disk), 100);
     assert_eq!(disk.checkpoint, None);
 }
