@@ -176,7 +176,7 @@ impl Replica {
                     is_queued = true;
                     changes.appended(id, end, leader);
                 }
-                ChangeEffect::Answer { .. } => {}
+                ChangeEffect::Answer { .. } | ChangeEffect::Resign => {}
             }
         }
         is_queued
