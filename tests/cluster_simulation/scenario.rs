@@ -256,7 +256,7 @@ impl ScenarioConfig {
             },
             replica_fetch_version: rng.between(15, 18) as i16,
             replica_list_offsets_version: rng.between(4, 10) as i16,
-            fetch_session_slots: rng.pick(&[1, 100, 100, 100]),
+            fetch_session_slots: rng.pick(&[0, 100, 100, 100]),
             has_slow_reads: rng.percent(30),
             shares: (workload == ShareGroups).then(|| ShareScenario {
                 max_record_locks: rng.pick(&[4, 20, 2_000]),
