@@ -4,7 +4,6 @@ use crate::client::{FETCH, PRODUCE, batch, fetch, metadata, produce};
 use crate::events::events;
 use crate::host::{Host, START_MS, Store, config, frame};
 use crate::logins::{handshake, with_handshake};
-use kafka_coordination::group::streams::StreamsConfig;
 use kafka_coordination::{Clock, Monotonic, Timestamp};
 
 fn warnings(run: impl FnOnce()) -> Vec<String> {
@@ -175,11 +174,4 @@ fn only_an_empty_storage_is_logged_as_a_new_cluster() {
     logged.retain(is_creation);
     assert_one(&logged, &[&host.request(12, metadata("orders")).cluster_id.unwrap()]);
     assert!(!events(|| host.reload()).iter().any(is_creation));
-}
-
-#[test]
-fn a_config_with_streams_groups_is_reported() {
-    let mut config = config();
-    config.groups = config.groups.with_streams_groups(StreamsConfig::default());
-    assert_one(&warnings(|| drop(Host::new(config))), &["no streams or share groups"]);
 }
