@@ -59,7 +59,8 @@ fn of_members() -> Vec<Case> {
         response.coordinators[0].node_id.0 = -1;
     });
     vec![
-        ("group-leave", ignores_leave, "a group of 2 members"),
+        // The member that stays sees the other only if it is the leader, which a race decides.
+        ("group-leave", ignores_leave, "for 30 s"),
         // Members are removed again and again, so what comes last depends on the timing.
         ("group-oldest-version", waits_for_nobody, ""),
         ("group-repeated-join", fails_repeated_joins(), "a closed connection"),
