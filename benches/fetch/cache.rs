@@ -3,7 +3,7 @@
 //!
 //! The logs are an array of offsets and sizes, so that only the crate's code is measured.
 
-use crate::timing::measure;
+use crate::timing::{is_measuring, measure, print_median};
 use criterion::Criterion;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -15,6 +15,7 @@ use kafka_coordination::{Monotonic, TopicId, TopicName};
 use rand_pcg::Pcg64Mcg;
 use rand_pcg::rand_core::Rng;
 use std::hint::black_box;
+use std::time::Instant;
 
 const PARTITIONS_PER_TOPIC: usize = 10;
 const VERSION: i16 = 18;
@@ -52,6 +53,10 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     for sessions in [1_000, 10_000] {
         create_session_with_eviction(criterion, sessions);
         begin_incremental_fetch(criterion, sessions);
+    }
+    for sessions in [10, 1_000, 10_000] {
+        sweep("none idle", sessions, 60_000, sessions);
+        sweep("all others idle", sessions, 2 * 3_600_000, 1);
     }
 }
 
@@ -154,6 +159,25 @@ fn begin_incremental_fetch(criterion: &mut Criterion, sessions: usize) {
     let mut random = Pcg64Mcg::new(1);
     let name = format!("cache/incremental fetch accepted/{sessions}");
     measure(criterion, &name, || host.begin_fetch(random.next_u32() as usize % sessions));
+}
+
+/// The first fetch after a pause, which looks for abandoned sessions and keeps `kept` sessions.
+fn sweep(case: &str, sessions: usize, pause_ms: i64, kept: usize) {
+    let name = format!("cache/sweep, {case}/{sessions}");
+    let sample = || {
+        let mut host = ManySessions::new(sessions);
+        host.now += pause_ms;
+        let start = Instant::now();
+        host.begin_fetch(0);
+        let time = start.elapsed();
+        assert_eq!(host.cache.stats().sessions, kept as u64);
+        time
+    };
+    if is_measuring(&name) {
+        print_median(&name, (0..11).map(|_| sample()), 1);
+    } else if sessions <= 10 {
+        sample();
+    }
 }
 
 /// Returns the topic id of the partition with this index in the session.

@@ -1,46 +1,83 @@
-//! Writing and loading a checkpoint of a million producers, each with five batches.
+//! Writing and loading a checkpoint of producers that have five batches each, on both levels.
 
 use crate::timing::measure;
 use criterion::Criterion;
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
-    BatchHeader, Content, ExpiryTime, ProducerBatch, ProducerConfig, ProducerStates,
+    BatchHeader, Content, ExpiryTime, PartitionProducers, ProducerBatch, ProducerConfig,
+    ProducerStates,
 };
 use std::cell::LazyCell;
 use std::hint::black_box;
 
-const PRODUCERS: i64 = 1_000_000;
 const BATCHES: i64 = 5;
 const RECORDS: i64 = 10;
-const END: i64 = PRODUCERS * BATCHES * RECORDS;
 const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 
-/// Benchmarks both directions. A load is that of a start: it fills a new state, in new memory.
+/// Benchmarks a usual partition, the default limit on producers, and ten times that limit.
 pub(crate) fn bench(criterion: &mut Criterion) {
-    let last = BatchHeader {
-        base_offset: END - RECORDS,
+    for producers in [100, 100_000, 1_000_000] {
+        // A run of other cases does not wait for these bytes.
+        let bytes = LazyCell::new(|| checkpoint(&mut filled(producers), producers));
+        of_states(criterion, producers, &|| &bytes);
+        of_partition(criterion, producers, &|| &bytes);
+    }
+}
+
+/// A load is that of a start: it fills a new state, in new memory.
+fn of_states<'a>(criterion: &mut Criterion, producers: i64, bytes: &impl Fn() -> &'a [u8]) {
+    let load = || {
+        let (mut states, end) = (new_states(), end_offset(producers));
+        let last = |_| Some(last_batch(producers));
+        assert_eq!(states.rebuild(Some(bytes()), 0..end, last, NOW), Ok(end));
+        states
+    };
+    let case = || assert_eq!(black_box(load()).producer_count(), producers as usize);
+    measure(criterion, &format!("checkpoint/from bytes/{producers}"), case);
+
+    let mut states = None;
+    let case = || drop(black_box(checkpoint(states.get_or_insert_with(load), producers)));
+    measure(criterion, &format!("checkpoint/to bytes/{producers}"), case);
+}
+
+/// The log starts directly behind the checkpoint, so that a load needs no batch.
+fn of_partition<'a>(criterion: &mut Criterion, producers: i64, bytes: &impl Fn() -> &'a [u8]) {
+    let end = end_offset(producers);
+    let load = || {
+        let mut partition = PartitionProducers::new(1);
+        partition.set_producers_max(u32::MAX).expect("not 0");
+        let mut replay = partition.begin_load(end, NOW).expect("no write");
+        replay.restore(bytes()).expect("as it was written");
+        partition.finish_load(replay, end).expect("the log's end");
+        partition
+    };
+    let case = || assert_eq!(black_box(load()).stats().producers, producers as usize);
+    measure(criterion, &format!("checkpoint/partition from bytes/{producers}"), case);
+
+    let mut partition = None;
+    let case = || {
+        black_box(partition.get_or_insert_with(load).checkpoint(end).expect("committed"));
+    };
+    measure(criterion, &format!("checkpoint/partition to bytes/{producers}"), case);
+}
+
+const fn end_offset(producers: i64) -> i64 {
+    producers * BATCHES * RECORDS
+}
+
+const fn last_batch(producers: i64) -> BatchHeader {
+    BatchHeader {
+        base_offset: end_offset(producers) - RECORDS,
         last_offset_delta: (RECORDS - 1) as i32,
-        producer_id: PRODUCERS - 1,
+        producer_id: producers - 1,
         producer_epoch: 0,
         base_sequence: ((BATCHES - 1) * RECORDS) as i32,
         ..BatchHeader::new(NOW)
-    };
-    let checkpoint =
-        |states: &mut ProducerStates| states.checkpoint(&last, END).expect("committed").1;
+    }
+}
 
-    // A run of other cases does not wait for these states.
-    let mut states = None;
-    let case = || drop(black_box(checkpoint(states.get_or_insert_with(filled))));
-    measure(criterion, &format!("checkpoint/to bytes/{PRODUCERS}"), case);
-    drop(states);
-
-    let bytes = LazyCell::new(|| checkpoint(&mut filled()));
-    let case = || {
-        let mut states = new_states();
-        assert_eq!(states.rebuild(Some(&bytes), 0..END, |_| Some(last), NOW), Ok(END));
-        assert_eq!(black_box(states).producer_count(), PRODUCERS as usize);
-    };
-    measure(criterion, &format!("checkpoint/from bytes/{PRODUCERS}"), case);
+fn checkpoint(states: &mut ProducerStates, producers: i64) -> Vec<u8> {
+    states.checkpoint(&last_batch(producers), end_offset(producers)).expect("committed").1
 }
 
 fn new_states() -> ProducerStates {
@@ -49,12 +86,12 @@ fn new_states() -> ProducerStates {
 }
 
 /// The producers take turns, a second apart.
-fn filled() -> ProducerStates {
+fn filled(producers: i64) -> ProducerStates {
     let mut states = new_states();
-    for index in 0..PRODUCERS * BATCHES {
-        let round = index / PRODUCERS;
+    for index in 0..producers * BATCHES {
+        let round = index / producers;
         let batch = ProducerBatch {
-            producer_id: index % PRODUCERS,
+            producer_id: index % producers,
             producer_epoch: 0,
             base_offset: index * RECORDS,
             last_offset: (index + 1) * RECORDS - 1,

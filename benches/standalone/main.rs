@@ -23,6 +23,7 @@ mod coordinator_client;
 #[path = "../../tests/standalone/host.rs"]
 #[allow(dead_code, reason = "the tests use the rest")]
 mod host;
+mod request_order;
 #[path = "../support/timing.rs"]
 mod timing;
 #[path = "../../tests/standalone/topic_client.rs"]
@@ -117,6 +118,7 @@ fn main() {
     heartbeat(&mut criterion);
     commit(&mut criterion);
     transaction(&mut criterion);
+    request_order::bench(&mut criterion);
     criterion.final_summary();
 }
 

@@ -1,12 +1,12 @@
 //! The longest call of a cleanup of topology descriptions, while as many other groups expire and
-//! their tombstones are not committed yet.
+//! their tombstones are not committed yet. Also the manager's time for a whole cleanup.
 
 use crate::streams_host::{Host, config_without_delays, join, minimal_heartbeat, topology};
 use crate::timing::{is_measuring, print_median};
 use kafka_coordination::group::GroupConfig;
 use kafka_coordination::group::streams::{DescriptionEpochs, StreamsHeartbeat};
 use kafka_coordination::topology::{
-    Cleanup, Fencing, Groups, Plugin, TopologyConfig, TopologyEffect, TopologyManager,
+    Cleanup, Ending, Fencing, Groups, Plugin, TopologyConfig, TopologyEffect, TopologyManager,
 };
 use kafka_coordination::{Monotonic, SeededRandom};
 use std::time::{Duration, Instant};
@@ -16,17 +16,22 @@ const INTERVAL_MS: i64 = 600_000;
 
 pub(crate) fn bench() {
     for groups in [100, 10_000, 100_000] {
-        let name = format!("topology cleanup/longest call, while other groups expire/{groups}");
-        let is_measuring = is_measuring(&name);
-        if !is_measuring && groups > 100 {
-            continue;
-        }
-        let (host, manager) = shard(groups);
-        let sample = || longest_call(host.clone(), manager.clone(), groups);
-        sample();
-        if is_measuring {
-            print_median(&name, (0..5).map(|_| sample()), 1);
-        }
+        measure("longest call, while other groups expire", groups, longest_call);
+        measure("all calls", groups, all_calls);
+    }
+}
+
+fn measure(case: &str, groups: usize, run: fn(Host, TopologyManager, usize) -> Duration) {
+    let name = format!("topology cleanup/{case}/{groups}");
+    let is_measuring = is_measuring(&name);
+    if !is_measuring && groups > 100 {
+        return;
+    }
+    let (host, manager) = shard(groups);
+    let sample = || run(host.clone(), manager.clone(), groups);
+    sample();
+    if is_measuring {
+        print_median(&name, (0..5).map(|_| sample()), 1);
     }
 }
 
@@ -83,4 +88,34 @@ fn longest_call(mut host: Host, mut manager: TopologyManager, groups: usize) -> 
     let written_time = start.elapsed();
     assert_eq!(manager.stats().plugin_calls, groups.min(100) as u64, "a cleanup runs in parts");
     start_time.max(written_time)
+}
+
+/// Runs a cleanup until the plugin has deleted each description. The coordinator's writes are not timed.
+fn all_calls(mut host: Host, mut manager: TopologyManager, groups: usize) -> Duration {
+    let (now, random) = (Monotonic::from_millis(host.now), &mut SeededRandom::new(1));
+    let (start, mut writing, mut deleted) = (Instant::now(), Duration::ZERO, 0);
+    assert!(matches!(manager.start_cleanup(&&host.groups, now), Cleanup::Started(_)));
+    while let Some(effect) = manager.poll_effect() {
+        match effect {
+            TopologyEffect::Write { operation, beliefs, .. } => {
+                let start = Instant::now();
+                let epochs = beliefs.iter().map(|it| {
+                    let (stored, failed) = it.belief.to_record();
+                    (&*it.group_id, DescriptionEpochs { stored, failed })
+                });
+                let epochs: Vec<_> = epochs.collect();
+                host.call(|groups, env| groups.write_description_epochs(0, &epochs, env));
+                while host.groups.poll_description_event().is_some() {}
+                writing += start.elapsed();
+                manager.written(operation, Ok(()), &&host.groups, random, now);
+            }
+            TopologyEffect::Delete(call) => {
+                deleted += 1;
+                manager.delete_ended(&call, Ending::Done, &&host.groups, random, now);
+            }
+            other => assert!(matches!(other, TopologyEffect::CleanupEnded { .. }), "{other:?}"),
+        }
+    }
+    assert_eq!(deleted, groups);
+    start.elapsed().saturating_sub(writing)
 }
