@@ -3,13 +3,13 @@
 #[path = "disk.rs"]
 pub(crate) mod disk;
 #[path = "state.rs"]
-mod state;
+pub(crate) mod state;
 
-use super::host::storage::{Disk, bootstrap, format, voter_node};
+use super::host::storage::{Disk, Identity, bootstrap, new_node, store_new_identity, voter_node};
 use super::host::{DEFAULT_FETCH_TIMEOUT_MS, Host, Outcome, Output, Result, Settings};
 use bytes::Bytes;
 use disk::MemoryDisk;
-use kafka_coordination::kraft::format::Address;
+use kafka_coordination::kraft::format::{Address, DynamicVoter};
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter, Request, Response};
 use kafka_coordination::kraft::voters::{ReplicaKey, VoterNode, VoterSet};
 use kafka_coordination::kraft::{ChangeError, Correlation, ReplicaRole, Reply};
@@ -159,6 +159,18 @@ pub(crate) struct Quorum {
 
 fn address(id: i32) -> Address {
     Address { host: "localhost".into(), port: BASE_PORT + u16::try_from(id).unwrap_or_default() }
+}
+
+/// Gives a new disk its identity, on which real nodes agree in `prepare`.
+pub(crate) fn format(
+    disk: &mut impl Disk,
+    (cluster_id, node_id): (&str, i32),
+    address: Address,
+    random: &mut impl Random,
+) -> Result<DynamicVoter> {
+    let node = new_node(node_id, address, random)?;
+    store_new_identity(disk, &Identity { cluster_id: cluster_id.into(), node: node.clone() })?;
+    Ok(node)
 }
 
 impl Quorum {

@@ -1,15 +1,15 @@
-//! The state of a simulated node: that of `kraft_server`, which would not show a command that is
-//! applied twice, and a check of the offsets.
+//! The state of a simulated node: a set of topic names. That would not show a command that is applied
+//! twice, so it also checks the offsets.
 
 use super::super::host::Result;
 use super::super::host::machine::StateMachine;
 use super::super::host::snapshot::{SnapshotReader, SnapshotWriter};
-use super::super::state_machine;
-use std::ops::Deref;
+use bytes::Bytes;
+use std::collections::BTreeSet;
 
 #[derive(Default)]
 pub(crate) struct CheckedState {
-    state: state_machine::StateMachine,
+    pub(crate) topics: BTreeSet<Bytes>,
     /// It has no command at or above this offset.
     end_offset: i64,
 }
@@ -23,28 +23,28 @@ impl CheckedState {
     }
 }
 
-impl Deref for CheckedState {
-    type Target = state_machine::StateMachine;
-
-    fn deref(&self) -> &Self::Target {
-        &self.state
-    }
-}
-
 impl StateMachine for CheckedState {
     fn apply(&mut self, offset: i64, command: &[u8]) -> Result<Vec<u8>> {
         self.check_lacks(offset)?;
         self.end_offset = offset + 1;
-        StateMachine::apply(&mut self.state, offset, command)
+        Ok(if let Some(name) = command.strip_prefix(b"create ") {
+            let is_new = self.topics.insert(Bytes::copy_from_slice(name));
+            if is_new { "created" } else { "exists" }.into()
+        } else if command == b"list" {
+            self.topics.iter().cloned().collect::<Vec<_>>().join(&b'\n')
+        } else {
+            "the commands are `create NAME` and `list`".into()
+        })
     }
 
     fn snapshot(&mut self, end_offset: i64, snapshot: &mut SnapshotWriter) -> Result<()> {
         self.check_lacks(end_offset)?;
-        StateMachine::snapshot(&mut self.state, end_offset, snapshot)
+        Ok(self.topics.iter().try_for_each(|name| snapshot.write(name))?)
     }
 
     fn restore(&mut self, end_offset: i64, snapshot: &mut SnapshotReader) -> Result<()> {
         self.end_offset = end_offset;
-        StateMachine::restore(&mut self.state, end_offset, snapshot)
+        self.topics = snapshot.map(|name| Ok(name?.into())).collect::<Result<_>>()?;
+        Ok(())
     }
 }

@@ -41,11 +41,13 @@ def build(example, features=None):
     if directory := os.environ.get("BUILT_EXAMPLES"):
         return Path(directory, example)
     is_package = example in ("broker", "check", "controller", "diskless")
-    features = features or ("" if is_package else "wire")
+    features = features or ("" if is_package or example == "kraft_server" else "wire")
     option, name = ("--package", f"kafka-coordination-{example}") if is_package else ("--example", example)
     command = ["cargo", "build", "--locked", "--release", option, name, "--features", features, "--message-format=json"]
     if example == "test_broker":
         command += ["--package", "kafka-coordination-test-broker"]
+    elif example == "kraft_server":
+        command += ["--package", "kafka-coordination-quorum"]
     built = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
     if built.returncode != 0:
         sys.exit(f"the example {example} cannot be built")

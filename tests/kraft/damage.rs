@@ -1,6 +1,9 @@
 //! Damage that only an operator can repair: a second leader of an epoch, lost disks, duplicate node
 //! ids and other cluster ids. `tests/simulation` checks that a healthy quorum gets no such warning.
 
+#[path = "../support/damage.rs"]
+mod kinds;
+
 use crate::administration::leader;
 use crate::events::events;
 use crate::follower::{batch, diverging, fetched_records};
@@ -19,31 +22,10 @@ use kafka_coordination::kraft::message::{
 };
 use kafka_coordination::kraft::voters::ReplicaKey;
 use kafka_coordination::kraft::{ElectionState, Fatal, ReplicaConfig};
-
-const SECOND_LEADER: &str = "two nodes lead one epoch";
-pub(crate) const EMPTIED_VOTER: &str = "a voter that had records fetches from offset 0";
-const DUPLICATE_ID: &str = "a second node has the id of this leader";
-const OTHER_CLUSTER: &str = "a peer has another cluster id";
-const NO_VOTER: &str = "this node has caught up but is still no voter";
-pub(crate) const SILENT_ADDRESS: &str = "a voter does not respond at its new address";
-pub(crate) const REJECTIONS: &str = "a peer keeps rejecting";
+use kinds::{DUPLICATE_ID, EMPTIED_VOTER, NO_VOTER, OTHER_CLUSTER, SECOND_LEADER};
+pub(crate) use kinds::{REJECTIONS, SILENT_ADDRESS, damage};
 
 const SNAPSHOT: OffsetAndEpoch = OffsetAndEpoch::new(50, 5);
-
-/// The kinds of damage of which `run` warns, in order.
-pub(crate) fn damage(run: impl FnOnce()) -> Vec<&'static str> {
-    let kinds = [
-        SECOND_LEADER,
-        EMPTIED_VOTER,
-        DUPLICATE_ID,
-        OTHER_CLUSTER,
-        NO_VOTER,
-        SILENT_ADDRESS,
-        REJECTIONS,
-    ];
-    let kind = |event: &String| kinds.into_iter().find(|kind| event.contains(kind));
-    events(run).iter().filter_map(kind).collect()
-}
 
 /// The only warning of `run`.
 #[track_caller]

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `follower`, `leader_search`, `peer_requests`, `snapshots`, `state_machine`, `invalid_messages`, `epoch_limit`, `stale_results`, `stalls`, `auto_join_and_update`, `zero_timeouts`, `monitoring` |
 //! | a host that leaves out a call, or makes a wrong one; a peer that responds with any error; a damaged quorum | `mistakes`, `wrong_calls`, `peer_errors`, `damage`, `lasting_failures` |
-//! | the calls that spare a host its own code; the example host through crashes | `recovery`, `requests`, `example_host` |
+//! | the calls that spare a host its own code | `recovery`, `requests` |
 //! | one leader | `leadership`, `appends`, `fetches`, `administration`, `replica_changes`, `resignation` |
 //! | several replicas, one of which is being removed | `removed_voters` |
 //! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `rejected_changes`, `new_leaders`, `upgrade`, `leader_state`, `wrong_reports` |
@@ -47,7 +47,6 @@ mod control_log_model;
 mod damage;
 mod elections;
 mod epoch_limit;
-mod example_host;
 mod fetches;
 mod follower;
 mod format;

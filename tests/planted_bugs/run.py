@@ -22,7 +22,7 @@ ROOT = Path(__file__).resolve().parents[2]
 TESTS = {
     "broker": "through_random_faults",
     "controller": "through_faults",
-    "quorum": "example_host::no_acknowledged_write_is_lost",
+    "quorum": "simulation::no_acknowledged_write_is_lost",
     "standalone": "what_clients_report",
 }
 SEEDS_AT_A_TIME = 10
@@ -59,7 +59,7 @@ def build(copy: Path, program: str) -> str:
         # The seeds save more time than the build loses.
         command += ["--config=profile.dev.package.kafka-coordination.opt-level=1"]
     elif program == "quorum":
-        command += ["--package=kafka-coordination", "--test=kraft"]
+        command += ["--package=kafka-coordination-quorum", "--test=internals"]
     else:
         command += [f"--package=kafka-coordination-{program}", "--lib"]
     messages = map(json.loads, subprocess.check_output(command, cwd=copy).splitlines())

@@ -120,9 +120,7 @@ def round_trips(
 def quorums(report: Report, machine: Machine, _: Launcher) -> None:
     controllers(report, machine)
     server, data = build("kraft_server"), machine.directory / "server"
-    voter = machine.output(server, "format", data, "demo", 1, machine.address).strip()
-    machine.output(server, "bootstrap", data, voter)
-    machine.start(server, "run", data, machine.address)
+    machine.start(server, "join", "demo", 1, machine.address, data, machine.address)
     for host in LOOPBACKS:
         what = f"kraft_server responds on {host}, and advertises its name"
         machine.check(report, what, f"1@{machine.address}:", server, "describe", f"{host}:{machine.port}")

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from cluster import wait
-from identity import Identity, identities, new_uuid
+from identity import Identity, identities
 from ports import connections, exchange, responds
 from process import WITH_FULL_LOG, Died, Process
 from programs import ROOT
@@ -28,7 +28,8 @@ from tool import QuorumTool
 T = TypeVar("T")
 
 COMMAND_SECONDS = 90
-SETTINGS = ["records_per_snapshot=20", "snapshot_retention_ms=1000", "append_linger_ms=0"]
+SETTINGS = ["records_per_snapshot=20", "snapshot_retention_ms=1000"]
+NAME = "topics"
 UNKNOWN = "may or may not be applied"
 LEADER_NOT_AVAILABLE = 5
 MAX_CONNECTIONS, MAX_SPARE_CONNECTIONS = 500, 100
@@ -43,7 +44,9 @@ class Servers:
     """Four nodes, of which the first three are the first voters."""
 
     def __init__(self, program: Path, directory: Path) -> None:
-        self.program, self.directory, self.cluster = program, directory, new_uuid()
+        self.program, self.directory = program, directory
+        # The first start chooses this, and each directory id.
+        self.cluster = ""
         self.nodes = {it.id: it for it in identities(range(1, 5))}
         self.addresses = ",".join(it.address for it in self.nodes.values())
         self.tool = QuorumTool([self.addresses])
@@ -65,10 +68,19 @@ class Servers:
     def data(self, id: int) -> Path:
         return self.directory / f"node-{id}"
 
-    def format(self, id: int) -> str:
-        voter = self.run("format", self.data(id), self.cluster, id, self.nodes[id].address)
-        self.nodes[id] = replace(self.nodes[id], directory=voter.rpartition(":")[2])
-        return voter
+    def join(self, *ids: int) -> None:
+        """Starts these nodes on empty directories, and waits until they are voters."""
+        # A first start waits for each listed node.
+        listed = self.addresses if self.cluster else ",".join(self.nodes[id].address for id in ids)
+        for id in ids:
+            command = [self.program, "join", NAME, str(id), self.nodes[id].address, self.data(id), listed, *SETTINGS]
+            self.processes[id] = Process(f"node {id}", command, self.log(id), is_server=True)
+        for id in ids:
+            identity = self.data(id) / "identity"
+            wait(f"node {id} is formatted", identity.exists)
+            voter, self.cluster = identity.read_text().splitlines()
+            self.nodes[id] = replace(self.nodes[id], directory=voter.rpartition(":")[2])
+        wait("they are voters", lambda: {self.nodes[id].initial for id in ids} <= set(self.describe()[1]))
 
     def log(self, id: int) -> Path:
         return self.data(id).with_suffix(".log")
@@ -87,11 +99,10 @@ class Servers:
         leader, *voters = self.run("describe", self.addresses).splitlines()
         return int(leader.removeprefix("leader ")), voters
 
-    def change(self, command: str, node: Identity, repeated: str) -> None:
-        """A change that has timed out can take effect, and its retry then gets the error `repeated`."""
-        ended = self.attempt(command, self.addresses, node.initial)
-        if ended.returncode != 0 and repeated not in ended.stderr:
-            raise Died(f"{command} has failed: {ended.stderr.strip()}")
+    def change(self, command: str, node: Identity) -> None:
+        """Makes a change of the voters twice, since a repeated one succeeds too."""
+        for _ in range(2):
+            self.run(command, self.addresses, node.initial)
 
     def write(self) -> None:
         name = str(next(self._names))
@@ -166,12 +177,13 @@ def server(report: Report, program: Path, directory: Path) -> None:
     """
     follow_guide(report, program, directory)
     servers = Servers(program, directory)
-    voters = ",".join(servers.format(id) for id in (1, 2, 3))
+    servers.join(1, 2, 3)
     for id in (1, 2, 3):
-        servers.run("bootstrap", servers.data(id), voters)
+        servers.processes[id].kill()
+    is_alone = servers.logs_anew(1, "this node knows no leader")
     servers.start(1)
+    wait("the node warns that it is alone", is_alone)
     send_frames(report, servers.nodes[1])
-    wait("the node warns that it is alone", lambda: "this node knows no leader" in servers.log(1).read_text())
     elect_with_too_many_clients(report, servers)
     servers.start(3)
     kill_leader_of_many_clients(report, servers)
@@ -245,7 +257,7 @@ def elect_with_too_many_clients(report: Report, servers: Servers) -> None:
         servers.start(2)
         _, voters = servers.describe()
         formatted = [servers.nodes[id].initial for id in (1, 2, 3)]
-        report.check("a leader is elected, and `describe` prints the voters as `format`", voters == formatted, voters)
+        report.check("a leader is elected, and `describe` prints each `identity`", voters == formatted, voters)
         report.check("the earlier clients keep their connections", all(map(responds, clients)))
 
 
@@ -358,20 +370,21 @@ def kill_nodes(report: Report, servers: Servers) -> None:
 
 
 def change_voters(report: Report, servers: Servers) -> None:
-    servers.format(4)
+    servers.join(4)
+    servers.change("remove-voter", servers.nodes[4])
+    report.check("`remove-voter` removes a voter", servers.nodes[4].initial not in servers.describe()[1])
+    # Unlike `join`, this would not make the node a voter again.
+    servers.processes[4].kill()
     servers.start(4)
-    servers.change("add-voter", servers.nodes[4], "DUPLICATE_VOTER")
+    servers.change("add-voter", servers.nodes[4])
 
     servers.processes[1].kill()
     for path in [*servers.data(1).glob("*.log"), *servers.data(1).glob("*.checkpoint")]:
         path.unlink()
     refusal = servers.attempt("run", servers.data(1), servers.addresses).stderr
     report.check("a node that has lost records refuses to start", "but was synced up to" in refusal, refusal)
-    servers.change("remove-voter", servers.nodes[1], "VOTER_NOT_FOUND")
     shutil.rmtree(servers.data(1))
-    servers.format(1)
-    servers.start(1)
-    servers.change("add-voter", servers.nodes[1], "DUPLICATE_VOTER")
+    servers.join(1)
 
     leader = servers.tool.status().leader
     servers.tool.remove(servers.nodes[leader])

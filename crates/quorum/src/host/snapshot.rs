@@ -158,12 +158,15 @@ impl SnapshotReader {
         let batches = file.map(|file| Batches::new(file, Bytes::new())).transpose()?;
         Ok(Self { batches, records: Vec::new().into_iter(), failure: None })
     }
+}
 
-    /// The record shares the buffer of its batch.
-    pub(crate) fn next_record(&mut self) -> Option<io::Result<Bytes>> {
+impl Iterator for SnapshotReader {
+    type Item = io::Result<Vec<u8>>;
+
+    fn next(&mut self) -> Option<Self::Item> {
         loop {
             if let Some(record) = self.records.next() {
-                return Some(Ok(record));
+                return Some(Ok(record.to_vec()));
             }
             let mut batches = self.batches.take()?;
             match batches.next_batch().transpose()? {
@@ -175,14 +178,6 @@ impl SnapshotReader {
             }
             self.batches = Some(batches);
         }
-    }
-}
-
-impl Iterator for SnapshotReader {
-    type Item = io::Result<Vec<u8>>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.next_record().map(|record| Ok(record?.to_vec()))
     }
 }
 

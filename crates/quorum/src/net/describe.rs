@@ -60,7 +60,7 @@ pub(crate) fn respond(
     Ok(Some(response?))
 }
 
-/// A line with the leader's id, and one for each voter, as `format` has printed it.
+/// A line with the leader's id, and one for each voter, as the file `identity` has it.
 fn describe_voters(replica: &Replica) -> Result<String> {
     // The voters of any other node can be stale.
     let Some(leader_id) = replica.leader_id().filter(|_| replica.role() == ReplicaRole::Leader)

@@ -10,10 +10,9 @@ use std::time::{Duration, Instant};
 
 pub(crate) const NO_LEADER: &str = "this node knows no leader: check that a majority of the voters \
     runs, that its list of nodes has one of them, that all have one cluster id and differ in their \
-    node ids, and that no link is too slow to carry a batch within the fetch timeout. After `format`, \
-    check that the first voters had `bootstrap` with what it printed";
-const NEVER_LED: &str = ". After `prepare`, if no node has ever had a leader and the lowest node id \
-    has lost its disk, stop all nodes and then empty all directories";
+    node ids, and that no link is too slow to carry a batch within the fetch timeout";
+const NEVER_LED: &str = ". If no node has ever had a leader and the lowest node id has lost its \
+    disk, stop all nodes and then empty all directories";
 
 pub(crate) struct Silence {
     /// The voters at which the last request has failed, since this node has last had a leader.

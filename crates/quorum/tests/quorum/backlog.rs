@@ -299,12 +299,13 @@ fn proposals_that_time_out_leave_a_bounded_backlog_and_are_mostly_not_applied() 
 }
 
 #[test]
-fn a_leader_takes_no_command_while_it_is_behind() -> Result {
+fn a_leader_takes_no_command_while_its_backlog_is_full() -> Result {
     let quorum = Quorum::start(3, |_, config| config.fetch_timeout = FETCH_TIMEOUT * 2)?;
     let id = leader(&quorum.nodes);
     // The leader takes these at once, since it has been fast.
     quorum.fill(id, 1_000);
-    quorum.set_delay([id], SLOW_MS);
+    // They need fifteen fetch timeouts, and four fill the backlog.
+    quorum.set_delay([id], 3 * SLOW_MS);
     let burst = propose(&quorum.nodes[id], "burst", 1_000, WAIT);
     wait_until("the leader knows its pace", || count_of(&quorum.logs[id], "burst") > 20);
     let follower = &quorum.nodes[(id + 1) % 3];
@@ -314,6 +315,26 @@ fn a_leader_takes_no_command_while_it_is_behind() -> Result {
     assert_eq!(results(burst), [1_000, 0, 0]);
     commit(follower, "last")?;
     assert_eq!(count_of(&quorum.logs[id], "late"), 0);
+    shut_down(&quorum.nodes)
+}
+
+/// The shares of more than eight busy nodes are such a backlog. If the leader refused commands then,
+/// the nodes that it has just served would always be the first to return, and the others would starve.
+#[test]
+fn a_leader_takes_commands_while_its_backlog_needs_two_fetch_timeouts() -> Result {
+    let quorum = Quorum::start(3, |_, config| config.fetch_timeout = FETCH_TIMEOUT * 4)?;
+    let id = leader(&quorum.nodes);
+    // The leader takes the burst at once, since it has been fast.
+    quorum.fill(id, 1_000);
+    quorum.set_delay([id], 4 * SLOW_MS);
+    let burst = propose(&quorum.nodes[id], "burst", 200, WAIT);
+    wait_until("the leader knows its pace", || count_of(&quorum.logs[id], "burst") > 20);
+    let follower = &quorum.nodes[(id + 1) % 3];
+    assert_eq!(results(propose(follower, "late", 1, FETCH_TIMEOUT)), [0, 0, 1]);
+    quorum.set_delay([id], 0);
+    assert_eq!(results(burst), [200, 0, 0]);
+    commit(follower, "last")?;
+    assert_eq!(count_of(&quorum.logs[id], "late"), 1);
     shut_down(&quorum.nodes)
 }
 

@@ -363,6 +363,18 @@ fn the_error_and_a_rare_warning_name_the_node_for_which_a_first_start_waits() ->
 }
 
 #[test]
+fn the_text_of_a_peer_cannot_add_a_line_to_the_log() -> Result {
+    let mocked = Mocked::new()?;
+    mocked.answer([Answer::Formatted("x\nERROR forged"), Answer::Text("\r\u{1b}[2J\nx\n")]);
+    wait_until("the error names the cluster id", || {
+        let error = mocked.cluster.prepare(0, &mocked.cluster.config(0), SHORT).unwrap_err();
+        assert!(!error.to_string().contains(char::is_control), "{error:?}");
+        error.to_string().contains(r"x\nERROR forged")
+    });
+    Ok(())
+}
+
+#[test]
 fn a_first_start_waits_for_its_own_port() -> Result {
     let cluster = Cluster::unformatted(1)?;
     let occupant = Peer::new(&cluster.addresses[0], |_| Ok(()))?;

@@ -1,9 +1,9 @@
-//! The example's lookups of names, when they are slow, hang or fail.
+//! A node's lookups of names, when they are slow, hang or fail.
 
-use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
-use super::example::state_machine::StateMachine;
-use super::host::storage::{bootstrap, format, voter_node};
+use super::example::simulation::state::CheckedState;
+use super::example::simulation::{SETTINGS, format};
+use super::host::storage::{bootstrap, voter_node};
 use super::host::{Host, Result};
 use super::net::client::Client;
 use super::net::guard::Gate;
@@ -40,7 +40,7 @@ fn run_voter(
     }
     let (mut disk, clock) = (disks.swap_remove(index), SystemClock::new());
     bootstrap(&mut disk, VoterSet::new(voters), clock.timestamp())?;
-    let (state, random) = (StateMachine::default(), SeededRandom::new(index as u64));
+    let (state, random) = (CheckedState::default(), SeededRandom::new(index as u64));
     let host = Host::start(SETTINGS, names, state, disk, random, &clock)?;
     let resolver = Resolver::new(Box::new(|to| {
         thread::sleep(Duration::from_secs(5));

@@ -1,4 +1,4 @@
-//! The example's connections, with peers that are silent, slow or wrong.
+//! A node's connections, with peers that are silent, slow or wrong.
 
 use super::net::client::decode_leader;
 use super::net::connection::Connection;

@@ -1,4 +1,4 @@
-//! The rule by which the examples choose among a name's addresses, at times that the tests supply.
+//! The rule by which a node chooses among a name's addresses, at times that the tests supply.
 
 use super::net::route::{Route, is_rejection, routes};
 use crate::events::events;
@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 #[allow(dead_code, clippy::duplicate_mod, reason = "a table that no other test uses")]
-#[path = "../../../crates/quorum/src/net/route.rs"]
+#[path = "../../src/net/route.rs"]
 mod flooded;
 
 fn local(ports: &[u16]) -> Vec<SocketAddr> {

@@ -1,10 +1,10 @@
 //! Proposals on a follower, whose leader is behind a proxy that tampers with forwarded commands.
 
-use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
-use super::example::state_machine::StateMachine;
+use super::example::simulation::state::CheckedState;
+use super::example::simulation::{SETTINGS, format};
 use super::host::error::{ErrorKind, ProposeError};
-use super::host::storage::{bootstrap, format, voter_node};
+use super::host::storage::{bootstrap, voter_node};
 use super::host::{Host, Result};
 use super::net::client::Client;
 use super::net::forward::{FORWARD_PREFIX, decode_request};
@@ -48,7 +48,7 @@ impl Node {
             if id == 1 {
                 bootstrap(&mut disk, VoterSet::new([voter_node(&node)]), clock.timestamp())?;
             }
-            let state = StateMachine::default();
+            let state = CheckedState::default();
             let host = Host::start(SETTINGS, &[proxy], state, disk, random, &clock)?;
             let (events, inbox) = mpsc::sync_channel(100);
             let resolver = Resolver::new(Box::new(look_up));
@@ -76,7 +76,7 @@ impl Node {
     }
 
     fn topics(&self) -> Result<Bytes> {
-        Client::new(&[self.address.to_string().parse()?]).send(b"list")
+        Ok(Client::new(&[self.address.to_string().parse()?]).send(b"list")?)
     }
 }
 

@@ -1,9 +1,9 @@
-//! The example's loop, with many commands that wait for it, and with large batches.
+//! A node's loop, with many commands that wait for it, and with large batches.
 
-use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
-use super::example::state_machine::StateMachine;
-use super::host::storage::{Disk, bootstrap, format, voter_node};
+use super::example::simulation::state::CheckedState;
+use super::example::simulation::{SETTINGS, format};
+use super::host::storage::{Disk, bootstrap, voter_node};
 use super::host::{Host, Outcome, Result, Settings};
 use super::net::client::{COMMAND_PREFIX, encode_outcome};
 use super::net::connection::MAX_REQUEST_BYTES;
@@ -35,10 +35,10 @@ fn start(
     disk: &MemoryDisk,
     voter: &str,
     events: SyncSender<Event>,
-) -> Result<Server<MemoryDisk, StateMachine>> {
+) -> Result<Server<MemoryDisk, CheckedState>> {
     let clock = SystemClock::new();
     let settings = Settings { append_linger_ms: 0, records_per_snapshot: u32::MAX, ..SETTINGS };
-    let (state, random) = (StateMachine::default(), SeededRandom::new(0));
+    let (state, random) = (CheckedState::default(), SeededRandom::new(0));
     let host = Host::start(settings, &[voter.parse()?], state, disk.clone(), random, &clock)?;
     Ok(Server::new(
         host,

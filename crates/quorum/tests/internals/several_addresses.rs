@@ -1,15 +1,15 @@
-//! The example's nodes and its client, behind a name of whose addresses only one is the leader's.
+//! Nodes and a client, behind a name of whose addresses only one is the leader's.
 
 #[allow(dead_code, clippy::duplicate_mod, reason = "this copy calls the `lookup` below")]
-#[path = "../../../crates/quorum/src/net/client.rs"]
+#[path = "../../src/net/client.rs"]
 mod client;
-#[path = "../../support/silent.rs"]
+#[path = "../../../../tests/support/silent.rs"]
 mod silent;
 
-use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
-use super::example::state_machine::StateMachine;
-use super::host::storage::{Disk, bootstrap, format, voter_node};
+use super::example::simulation::state::CheckedState;
+use super::example::simulation::{SETTINGS, format};
+use super::host::storage::{Disk, bootstrap, voter_node};
 use super::host::{Host, Result};
 use super::net::guard::Gate;
 use super::net::listen::accept;
@@ -71,7 +71,7 @@ impl Node {
             if id == LEADER_ID {
                 bootstrap(&mut disk, VoterSet::new([voter_node(&node)]), clock.timestamp())?;
             }
-            let state = StateMachine::default();
+            let state = CheckedState::default();
             let host = Host::start(SETTINGS, &[name], state, disk.clone(), random, &clock)?;
             let (events, inbox) = mpsc::sync_channel(1);
             let resolver = Resolver::new(Box::new(lookup::look_up));
@@ -104,7 +104,7 @@ fn a_node_and_a_client_pass_a_silent_address_and_one_that_never_responds() -> Re
     let node = Node::start(2, "silent.test")?;
     let voters = Client::new(&["silent-for-client.test:1".parse()?]).describe();
     assert!(node.joins());
-    assert!(voters?.starts_with(b"leader 1\n"));
+    assert_eq!(voters?.0, LEADER_ID);
     Ok(())
 }
 

@@ -1,10 +1,10 @@
-//! The example's disk on files: against the disk in memory, and with torn and damaged files.
+//! A node's disk on files: against the disk in memory, and with torn and damaged files.
 
-use super::example::simulation::SETTINGS;
 use super::example::simulation::disk::MemoryDisk;
-use super::example::state_machine::StateMachine;
+use super::example::simulation::state::CheckedState;
+use super::example::simulation::{SETTINGS, format};
 use super::files::FileDisk;
-use super::host::storage::{Disk, bootstrap, format, voter_node};
+use super::host::storage::{Disk, bootstrap, voter_node};
 use super::host::{Host, Result, Settings};
 use crate::choices::Choices;
 use crate::seed::seed;
@@ -27,7 +27,7 @@ struct Directory(PathBuf);
 
 impl Directory {
     fn new(name: &str) -> Self {
-        let name = format!("kraft-server-{}-{name}", std::process::id());
+        let name = format!("quorum-files-{}-{name}", std::process::id());
         let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
         fs::create_dir_all(&path).unwrap();
         Self(path)
@@ -50,7 +50,7 @@ impl Directory {
     fn run(&self, names: impl IntoIterator<Item = usize>) -> Result<usize> {
         let (disk, mut clock) = (FileDisk::open(&self.0)?, ManualClock::new(NOW));
         let settings = Settings { records_per_snapshot: 5, ..SETTINGS };
-        let (state, random) = (StateMachine::default(), SeededRandom::new(0));
+        let (state, random) = (CheckedState::default(), SeededRandom::new(0));
         let mut host = Host::start(settings, &["a:1".parse()?], state, disk, random, &clock)?;
         for name in names {
             host.submit(RequestId(0), format!("create {name}").into(), clock.monotonic());

@@ -1,7 +1,7 @@
-//! The addresses that the example listens on. Each test supplies the result of the lookup.
+//! The addresses that a node listens on. Each test supplies the result of the lookup.
 
 use super::example::simulation::disk::MemoryDisk;
-use super::host::storage::format;
+use super::example::simulation::format;
 use super::net::bind::bind_each;
 use super::net::guard::Gate;
 use super::net::listen::accept;

@@ -1,55 +1,17 @@
-//! The host of `crates/quorum/src`, through power failures at any step of its disk, failed syncs,
-//! partitions, delays, lost records and changes of the voters. `STORAGE_SEEDS` is the number of runs,
-//! and `STORAGE_SEED` replays one. `tests/controllers` runs the whole program, and
-//! `crates/quorum/tests` the package that has the same files.
+//! The host through power failures at any step of its disk, failed syncs, partitions, delays, lost
+//! records and changes of the voters. `STORAGE_SEEDS` is the number of runs, and `STORAGE_SEED`
+//! replays one.
 
-#[allow(dead_code, reason = "only the program calls `main`")]
-#[path = "../../examples/kraft.rs"]
-mod example;
-// Only Unix can lock and sync a directory.
-#[cfg(all(feature = "std", unix))]
-#[allow(dead_code, reason = "only the package uses all of it")]
-#[path = "../../crates/quorum/src/files.rs"]
-mod files;
-#[cfg(feature = "wire")]
-#[allow(dead_code, unreachable_pub, reason = "only the package uses all of it")]
-#[path = "../../crates/quorum/src/net/mod.rs"]
-mod net;
-#[cfg(feature = "wire")]
-#[allow(dead_code, unreachable_pub, reason = "only the package uses all of it")]
-#[path = "../../crates/quorum/src/server/mod.rs"]
-mod server;
-
-mod background;
-#[cfg(feature = "wire")]
-mod forwarding;
-#[cfg(feature = "wire")]
-mod listening;
-// These test `files`, which needs Unix.
-#[cfg(all(feature = "std", unix))]
-mod on_files;
-#[cfg(feature = "wire")]
-mod on_sockets;
-#[cfg(feature = "wire")]
-mod routes;
-#[cfg(feature = "wire")]
-mod several_addresses;
-#[cfg(feature = "wire")]
-mod slow_lookups;
-mod snapshots;
-#[cfg(feature = "wire")]
-mod under_load;
-
+use super::example::simulation::state::CheckedState;
+use super::example::simulation::{Input, Quorum, SETTINGS};
+use super::host::snapshot::SnapshotWriter;
+use super::host::storage::{self, Disk, Draft};
+use super::host::{self, Outcome, Output, Result, Settings};
 use crate::choices::Choices;
 use crate::damage::{EMPTIED_VOTER, damage};
 use crate::events::without_host_mistakes;
 use crate::seed::storage_seeds;
 use bytes::Bytes;
-use example::host::snapshot::SnapshotWriter;
-use example::host::storage::{self, Disk, Draft};
-use example::host::{self, Outcome, Output, Result, Settings};
-use example::simulation::{Input, Quorum, SETTINGS};
-use example::state_machine::StateMachine;
 use kafka_coordination::kraft::log::{OffsetAndEpoch, SnapshotHeader};
 use kafka_coordination::kraft::message::Response;
 use kafka_coordination::kraft::voters::{KRaftVersion, VoterSet};
@@ -338,7 +300,7 @@ fn no_acknowledged_write_is_lost() {
 
 #[test]
 fn the_story_of_the_example_runs() {
-    without_host_mistakes(example::simulation::run).unwrap();
+    without_host_mistakes(super::example::simulation::run).unwrap();
 }
 
 /// Makes the disk of a node fail at these steps, each once and in this order.
@@ -418,7 +380,7 @@ fn another_fatal_error_leaves_no_marker() -> Result<()> {
     let (disk, clock) = (quorum.nodes[&2].disk.clone(), &quorum.clock);
     let nodes = ["a:1".parse()?];
     let start = || {
-        let (state, random) = (StateMachine::default(), SeededRandom::new(0));
+        let (state, random) = (CheckedState::default(), SeededRandom::new(0));
         host::Host::start(SETTINGS, &nodes, state, disk.clone(), random, clock)
     };
     let mut host = start()?;
