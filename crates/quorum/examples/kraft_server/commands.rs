@@ -39,7 +39,7 @@ impl StateMachine for Topics {
         Ok(if let Some(name) = command.strip_prefix(b"create ") {
             if self.0.insert(name.into()) { "created" } else { "exists" }.into()
         } else if command == b"list" {
-            Vec::from_iter(self.0.iter().map(Vec::as_slice)).join(&b'\n')
+            self.0.iter().map(Vec::as_slice).collect::<Vec<_>>().join(&b'\n')
         } else {
             "the commands are `create NAME` and `list`".into()
         })

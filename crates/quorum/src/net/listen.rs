@@ -77,10 +77,7 @@ impl Drop for Listeners {
         self.inbound.is_closed.store(true, Ordering::SeqCst);
         for (address, copy, thread) in self.threads.drain(..) {
             // On Linux, this ends `accept`, even if the process has no descriptor left.
-            #[cfg(unix)]
             drop(TcpStream::from(std::os::fd::OwnedFd::from(copy)).shutdown(Shutdown::Both));
-            #[cfg(not(unix))]
-            drop(copy);
             // Elsewhere only a connection does, which can take the descriptor of that copy.
             while !thread.is_finished() {
                 let _is_refused = TcpStream::connect_timeout(&address, Duration::from_millis(100));
