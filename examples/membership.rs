@@ -61,7 +61,7 @@ struct State {
 impl Membership {
     fn new(config: GroupConfig) -> Self {
         let mut state = State {
-            groups: GroupCoordinator::new(config.with_hash_seed(RandomState::new().hash_one(0))),
+            groups: GroupCoordinator::new(config),
             clock: SystemClock::new(),
             image: ClusterImage::new(),
             random: KeyedCounter(RandomState::new(), 0),

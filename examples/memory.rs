@@ -150,7 +150,7 @@ impl Default for Broker {
             // would count as duplicates. This broker stores no counter, so it starts at random.
             next_producer_id: rand::random_range(0..1 << 62),
             clock: SystemClock::new(),
-            sessions: FetchCache::new(CacheConfig::default().with_hash_seed(rand::random())),
+            sessions: FetchCache::new(CacheConfig::default()),
             // ]
         }
     }

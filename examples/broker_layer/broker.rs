@@ -60,15 +60,14 @@ impl<D: Disk> Broker<D> {
         // With Kafka's delay and heartbeat interval, each step of a rebalance takes seconds.
         let groups = GroupConfig::default()
             .with_initial_rebalance_delay_ms(0)
-            .with_consumer_heartbeat_interval_ms(1000, (1000, 15_000))
-            .with_hash_seed(rand::random());
+            .with_consumer_heartbeat_interval_ms(1000, (1000, 15_000));
         groups.validate()?;
-        let transactions = TransactionConfig::default().with_hash_seed(rand::random());
+        let transactions = TransactionConfig::default();
         let groups = topics.load(GroupShard::new(groups, epoch), epoch)?;
         let transactions = topics.load(TransactionShard::new(transactions, epoch), epoch)?;
         let shards = Shards::new(node.id, groups, transactions, producer_ids);
 
-        let cache = FetchCache::new(CacheConfig::default().with_hash_seed(rand::random()));
+        let cache = FetchCache::new(CacheConfig::default());
         let mut broker = Self {
             sessions: FetchSessions::new(cache),
             outboxes: HashMap::new(),

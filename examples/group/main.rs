@@ -55,8 +55,7 @@ struct Host {
     /// The partition of `__consumer_offsets`, and the only state that survives a crash.
     log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     image: ClusterImage,
-    /// In production, use a cryptographically secure generator, and generate the seed for
-    /// `GroupConfig::with_hash_seed` with it.
+    /// In production, use a cryptographically secure generator.
     random: SeededRandom,
     /// The simulated time. A broker reads two clocks: a monotonic one for deadlines, and the wall
     /// clock for records, since that goes on across restarts.

@@ -366,7 +366,7 @@ async fn run(listener: TcpListener, store: Store, advertised: u16) -> io::Result
         append_signal: watch::Sender::new(()),
         // [
         next_producer_id: AtomicI64::new(first_id),
-        sessions: FetchCache::new(CacheConfig::default().with_hash_seed(rand::random())).into(),
+        sessions: FetchCache::new(CacheConfig::default()).into(),
         clock: SystemClock::new(),
         // ]
     });
