@@ -166,10 +166,9 @@ impl GroupConfig {
     /// `offsets.retention.minutes`. By default 7 days.
     ///
     /// In an empty group it counts from the offset's commit or from when the group became empty,
-    /// whichever is later. If Kafka or a release before 0.1.7 has emptied a consumer or streams group,
-    /// its records lack that time, and each load starts its retention again. So does a load that
-    /// skips a record. For such a group, so does a member whose join and removal are rolled back
-    /// together.
+    /// whichever is later. If Kafka has emptied a consumer or streams group, its records lack that
+    /// time, and each load starts its retention again. So does a load that skips a record. For such
+    /// a group, so does a member whose join and removal are rolled back together.
     #[must_use]
     pub const fn with_offsets_retention_ms(mut self, retention_ms: i64) -> Self {
         self.offsets.retention_ms = retention_ms;

@@ -119,7 +119,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a subscription to a pattern that matches one topic, and the start of another",
         expected: "only the first topic to be assigned",
         harm: "A consumer with a pattern gets no topics, or foreign ones",
-        repair: "step 1: `compile`",
+        repair: "step 1: a regex compiler must match whole names",
         run: |context| {
             let group = Group::new(context);
             let name = context.new_name();

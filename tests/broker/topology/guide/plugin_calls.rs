@@ -1,4 +1,4 @@
-//! The code of "Streams groups" in `docs/broker-layer.md`.
+//! The code of "Streams groups" in `docs/broker-layer.md`, and a use of `reconcile_descriptions`.
 
 use kafka_coordination::broker::{GroupShard, PluginCall};
 use kafka_coordination::group::GroupEnv;
