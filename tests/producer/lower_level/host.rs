@@ -66,11 +66,10 @@ fn produce(
 
 impl<L: Log> Partition<L> {
     /// Step 1.
-    fn new(log: L, hash_seed: u64) -> Self {
+    fn new(log: L) -> Self {
         // `Any` is safe, since each refusal is remembered or closes its connection.
         let config = ProducerConfig::default().with_first_sequence(FirstSequence::Any);
-        let states = ProducerStates::new(config.with_hash_seed(hash_seed));
-        Self { log, states, needs_rebuild: true }
+        Self { log, states: ProducerStates::new(config), needs_rebuild: true }
     }
 
     /// Step 3.

@@ -121,7 +121,7 @@ fn encode(header: BatchHeader, numbers: Range<usize>) -> Vec<u8> {
 
 impl Partition<Disk> {
     fn restarted(&self) -> Self {
-        Self::new(Disk { batches_read: Cell::new(0), ..self.log.clone() }, 1)
+        Self::new(Disk { batches_read: Cell::new(0), ..self.log.clone() })
     }
 
     /// Sends one record, whose transaction the coordinator knows.
@@ -143,7 +143,7 @@ impl Partition<Disk> {
 
     /// A log with five batches of an open transaction, which a checkpoint covers, and a further batch.
     fn with_checkpoint() -> Self {
-        let mut partition = Self::new(Disk { high_watermark: 5, ..Disk::default() }, 1);
+        let mut partition = Self::new(Disk { high_watermark: 5, ..Disk::default() });
         (0..5).for_each(|it| assert_eq!(partition.send(transactional(7, it)), Ok(it.into())));
         partition.checkpoint_and_delete(0, TODAY).unwrap();
         assert_eq!(partition.send(header(8, 0)), Ok(5));
@@ -173,7 +173,7 @@ fn a_transaction_goes_on_after_a_restart_and_is_stable_once_its_marker_is_replic
 
 #[test]
 fn a_transaction_needs_its_verification_and_a_failed_one_is_not_overtaken() {
-    let mut partition = Partition::new(Disk::default(), 1);
+    let mut partition = Partition::new(Disk::default());
     let first = encode(transactional(7, 0), 0..1);
     let mut send =
         |verified| produce(Some(&mut partition), &check(&first).unwrap(), verified, TODAY);
@@ -186,7 +186,7 @@ fn a_transaction_needs_its_verification_and_a_failed_one_is_not_overtaken() {
 
 #[test]
 fn a_batch_that_finds_no_room_for_its_producer_is_not_overtaken() {
-    let mut partition = Partition::new(Disk::default(), 1);
+    let mut partition = Partition::new(Disk::default());
     partition.states.reconfigure(partition.states.config().clone().with_producers_max(1).unwrap());
     assert_eq!(partition.send(transactional(7, 0)), Ok(0));
     let first = partition.send(header(8, 0));
@@ -252,7 +252,7 @@ fn a_purge_of_the_whole_log_keeps_the_producers_and_their_transactions() {
 fn a_follower_has_the_producers_and_the_transaction_index_of_its_leader() {
     let mut leader = Partition::with_checkpoint();
     leader.end(7, MarkerKind::Abort).unwrap();
-    let mut follower = Partition::new(Disk { is_follower: true, ..Disk::default() }, 2);
+    let mut follower = Partition::new(Disk { is_follower: true, ..Disk::default() });
     for (_, bytes) in &leader.log.batches {
         follower.replicate(&RecordBatch::read(bytes).unwrap(), TODAY).unwrap();
     }
@@ -277,7 +277,7 @@ fn a_missing_partition_closes_the_connection_of_a_producer() {
         Err(BatchRejection::Respond(ErrorCode::UnknownTopicOrPartition))
     );
     // Its topic was created again.
-    assert_eq!(Partition::new(Disk::default(), 1).send(header(7, 30)), Ok(0));
+    assert_eq!(Partition::new(Disk::default()).send(header(7, 30)), Ok(0));
 }
 
 #[test]
@@ -376,7 +376,7 @@ impl Broker {
 fn the_host_of_the_lower_level_stores_each_record_once_and_gets_no_warning() {
     for seed in seeds(200) {
         let mut broker = Broker {
-            partition: Partition::new(Disk::default(), 1),
+            partition: Partition::new(Disk::default()),
             clients: LIBRARIES.map(|it| (IdempotentProducer::new(it, 1), Vec::new())).into(),
             random: SeededRandom::new(seed),
             ms: 0,
