@@ -1,4 +1,4 @@
-//! The controller's released first start, which formats its directory, and the step that replaces it.
+//! The controller's released first start, which formatted a voter's directory, and the step that replaces it.
 
 use crate::program::{Directory, Program, output};
 use std::fs;
@@ -27,13 +27,16 @@ fn lines_until_leader(directory: &Directory, arguments: &[&str]) -> Option<Strin
 }
 
 #[test]
-fn a_start_that_formats_a_voter_works_and_warns() {
+fn a_start_formats_no_voter_but_takes_a_formatted_directory() {
     for quorum in NEW_QUORUMS {
         let (directory, arguments) = (empty_directory(), [quorum, &["--cluster-id", "a"]].concat());
-        for _ in 0..2 {
-            let lines = lines_until_leader(&directory, &arguments).unwrap();
-            assert!(lines.contains("warning: ") && lines.contains("--format"), "{lines}");
-        }
+        assert_eq!(lines_until_leader(&directory, &arguments), None);
+        assert!(!directory.path().exists());
+
+        let format = ["--format", "--id", "1", "--data-dir", directory.path().to_str().unwrap()];
+        assert!(output("controller", &[&format, &arguments[..]].concat()).starts_with("formatted"));
+        let lines = lines_until_leader(&directory, &arguments).unwrap();
+        assert!(!lines.contains("warning"), "{lines}");
     }
 }
 

@@ -1,4 +1,5 @@
-//! The program as an observer, while its only voter is formatted again with the same cluster id.
+//! The program as an observer, while its only voter is formatted again with the same cluster id, and
+//! as a leader that refuses a load.
 
 #![cfg(unix)]
 #![cfg(test)]
@@ -56,6 +57,13 @@ impl Node {
         Running(command.stdout(Stdio::null()).stderr(stderr).spawn().unwrap())
     }
 
+    /// Formats the node as the only voter, and starts it.
+    fn found_quorum(&self, options: &[&str]) -> Running {
+        let format = self.start(&["--format", "--standalone"], Stdio::inherit());
+        assert_eq!(format.exit_code(), Some(0));
+        self.start(options, Stdio::inherit())
+    }
+
     /// Returns the standard error of a run that fails.
     fn failure(&self, options: &[&str]) -> String {
         let path = self.directory.with_extension("stderr");
@@ -76,8 +84,8 @@ fn a_node_that_has_diverged_says_so_and_keeps_its_records() {
     // All are bound at once, so that their ports differ.
     let listeners = ["1", "2", "3"].map(|id| (id, TcpListener::bind("127.0.0.1:0").unwrap()));
     let [voter, logging, silent] = listeners.map(|(id, it)| Node::new(id, &it, &parent));
-    let (standalone, joining) = (["--standalone"], ["--bootstrap-servers", &voter.address]);
-    let first_voter = voter.start(&standalone, Stdio::inherit());
+    let joining = ["--bootstrap-servers", &voter.address];
+    let first_voter = voter.found_quorum(&["--accept-load"]);
     let stderr = parent.join("stderr");
     // No line can be written to a pipe without a reader.
     let (_, broken_pipe) = io::pipe().unwrap();
@@ -93,7 +101,7 @@ fn a_node_that_has_diverged_says_so_and_keeps_its_records() {
 
     drop(first_voter);
     fs::remove_dir_all(&voter.directory).unwrap();
-    let second_voter = voter.start(&standalone, Stdio::inherit());
+    let second_voter = voter.found_quorum(&[]);
     assert_eq!(observers.map(Running::exit_code), [Some(1); 2]);
     let stderr = fs::read_to_string(stderr).unwrap();
     assert!(stderr.contains("the replica stops"), "the library's event is missing: {stderr}");
@@ -111,5 +119,21 @@ fn a_node_that_has_diverged_says_so_and_keeps_its_records() {
     }
     assert_eq!(logging.log(), committed);
     drop(second_voter);
+    fs::remove_dir_all(parent).unwrap();
+}
+
+#[test]
+fn a_leader_refuses_a_load_by_default() {
+    let name = format!("controller-load-{}", std::process::id());
+    let parent = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    let voter = Node::new("1", &TcpListener::bind("127.0.0.1:0").unwrap(), &parent);
+    let running = voter.found_quorum(&[]);
+    let load = Command::new(PROGRAM).args(["--load", &voter.address, "--records", "20"]).output();
+    let load = load.unwrap();
+    assert_eq!(load.status.code(), Some(1), "{load:?}");
+    assert!(String::from_utf8_lossy(&load.stderr).contains("--accept-load"), "{load:?}");
+    // The value of each record of a load has the number of its writer between slashes.
+    assert!(!voter.log().windows(4).any(|it| it == b"/0/1"));
+    drop(running);
     fs::remove_dir_all(parent).unwrap();
 }

@@ -34,6 +34,9 @@ class ExampleController(Node):
         self._program = program
         self._command = [program, "--id", self.id, "--data-dir", self.data, "--listener", LISTENER]
         self._command += [contact.flag, contact.value, "--snapshot-records", snapshot_records, *self.flags]
+        if snapshot_records:
+            # Only a quorum without Kafka's controllers has snapshots, and `fill` writes their records.
+            self._command.append("--accept-load")
         if not kafka_version.at_least(4, 0):
             # Without pre-votes each fetch timeout deposes the leader, so it waits as long as Kafka's followers do.
             self._command += ["--fetch-timeout", "3000"]

@@ -18,6 +18,9 @@ pub(crate) const WRITERS: usize = 4;
 /// The run fails if no record is acknowledged for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
+const REFUSED: &str = "the leader refuses the records. In a quorum for tests, start each node with \
+    --accept-load. Never do that beside Kafka's controllers: it destroys their metadata log";
+
 /// How long the nodes may take to catch up at the end.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -33,6 +36,10 @@ pub(crate) async fn run(nodes: &BootstrapServers, records: u64) -> Result<bool, 
     let (mut last_count, mut last_progress) = (0, Instant::now());
     while last_count < records && last_progress.elapsed() < STALL_TIMEOUT {
         sleep(Duration::from_millis(50)).await;
+        if run.is_refused() {
+            run.stop().await;
+            return Err(REFUSED.into());
+        }
         let acknowledged = run.acknowledged();
         if acknowledged > last_count {
             (last_count, last_progress) = (acknowledged, Instant::now());

@@ -5,9 +5,9 @@ use super::leader;
 use crate::client::{Client, Failure};
 use crate::node::METADATA_TOPIC;
 use bytes::Bytes;
-use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::log::encode_data_batch;
+use kafka_coordination::{ErrorCode, Timestamp};
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::protocol::StrBytes;
@@ -48,6 +48,8 @@ struct Shared {
     /// The bootstrap servers.
     nodes: Mutex<Vec<Address>>,
     is_stopped: AtomicBool,
+    /// Whether a leader lacks `--accept-load`.
+    is_refused: AtomicBool,
     acknowledged: AtomicU64,
 }
 
@@ -57,6 +59,7 @@ impl LoadRun {
         let shared = Arc::new(Shared {
             nodes: Mutex::new(nodes),
             is_stopped: AtomicBool::new(false),
+            is_refused: AtomicBool::new(false),
             acknowledged: AtomicU64::new(0),
         });
         let spawn = |writer| {
@@ -73,6 +76,11 @@ impl LoadRun {
     /// How many records were acknowledged.
     pub(crate) fn acknowledged(&self) -> u64 {
         self.shared.acknowledged.load(Ordering::Relaxed)
+    }
+
+    /// Whether a leader has refused the records, since it lacks `--accept-load`.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.shared.is_refused.load(Ordering::Relaxed)
     }
 
     /// Replaces the bootstrap servers.
@@ -129,6 +137,10 @@ async fn append(
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     match partitions.next().map(|partition| partition.error_code) {
         Some(0) => Ok(()),
+        Some(code) if code == ErrorCode::PolicyViolation.code() => {
+            shared.is_refused.store(true, Ordering::Relaxed);
+            Err("the leader accepts no load".into())
+        }
         code => {
             // The leader may be at another address of this name.
             client.route.works = false;

@@ -1,6 +1,6 @@
 //! A single node, with its files and without its sockets.
 
-use super::{Input, Node, Request};
+use super::{Input, Node, Request, format};
 use crate::api::{self, Decoded};
 use crate::args::Args;
 use crate::load::writer;
@@ -37,8 +37,10 @@ async fn the_appends_of_250_waiting_clients_share_their_flushes() {
         data_dir: Some(directory.clone()),
         cluster_id: Some("cluster".into()),
         initial_quorum: InitialQuorum::Standalone,
+        accepts_load: true,
         ..Args::default()
     };
+    format(&args).unwrap();
     let (inputs, receiver) = mpsc::channel(CLIENTS);
     let address = ([127, 0, 0, 1], 1).into();
     let mut node = Node::start(&args, address, inputs.clone(), Watchdog::spawn()).unwrap();

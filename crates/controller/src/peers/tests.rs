@@ -34,6 +34,7 @@ fn start(
     let args = Args { id: Some(id), data_dir, cluster_id: Some("cluster".into()), ..args };
     let (inputs, receiver) = mpsc::channel(16);
     let address = listener.local_addr().unwrap();
+    crate::node::format(&Args { listen: address.to_string(), ..args.clone() }).unwrap();
     let node = Node::start(&args, address, inputs.clone(), Watchdog::spawn()).unwrap();
     tokio::spawn(server::run(vec![listener], 100, inputs.clone()));
     let node = spawn_blocking(move || node.run(receiver));
@@ -56,7 +57,8 @@ async fn a_quorum_commits_with_lookups_of_five_seconds() {
     }
     let (mut nodes, mut addresses) = (Vec::new(), Vec::<Address>::new());
     for (id, listener) in listeners {
-        let args = Args { voters: voters.join(",").parse().unwrap(), ..Args::default() };
+        let voters = voters.join(",").parse().unwrap();
+        let args = Args { voters, accepts_load: true, ..Args::default() };
         addresses.push(listener.local_addr().unwrap().to_string().parse().unwrap());
         nodes.push(start(id, &parent, args, listener));
     }

@@ -145,7 +145,7 @@ impl Cluster {
         command
             .args(["--id", &id.to_string(), "--listen", &format!("{host}:{port}")])
             .args(["--snapshot-records", "1000", "--election-timeout", "300"])
-            .args(["--fetch-timeout", "600", "--data-dir"])
+            .args(["--fetch-timeout", "600", "--accept-load", "--data-dir"])
             .arg(self.data_dir(id))
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
