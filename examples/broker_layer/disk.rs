@@ -34,10 +34,13 @@ pub(crate) struct SystemDisk {
 }
 
 impl SystemDisk {
-    /// Creates the directory, or takes an empty one. Its parent must exist.
+    /// Creates the directory for its owner only, or takes an empty one. Its parent must exist.
     pub(crate) fn create(path: &Path) -> Result<Self> {
         if !path.is_dir() {
-            fs::create_dir(path)?;
+            let builder = &mut fs::DirBuilder::new();
+            #[cfg(unix)]
+            std::os::unix::fs::DirBuilderExt::mode(builder, 0o700);
+            builder.create(path)?;
         }
         let disk = Self::open(path)?;
         if fs::read_dir(path)?.next().is_some() {

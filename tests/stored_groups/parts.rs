@@ -52,6 +52,8 @@ fn a_real_file_stays_small_has_one_user_and_is_read_again() {
     let open =
         || SystemDisk::open(&directory, "groups").map(|disk| FileStore::new(disk, 100, true));
     let mut store = open().unwrap();
+    #[cfg(unix)]
+    assert_eq!(std::os::unix::fs::MetadataExt::mode(&directory.metadata().unwrap()) & 0o777, 0o700);
     for value in 0..30 {
         put(&mut store, b"key", &[value]);
         assert!(fs::metadata(directory.join("groups")).unwrap().len() <= 200);
