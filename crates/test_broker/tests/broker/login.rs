@@ -96,3 +96,11 @@ fn a_step_that_is_not_served_gets_its_error_and_ends_the_connection() {
         assert_eq!(client.call(2, &ApiVersionsRequest::default()), None);
     }
 }
+
+#[test]
+fn debug_shows_the_users_and_no_password() {
+    let builder = TestBroker::builder().user("alice", "hunter2");
+    let shown = format!("{builder:?}");
+    assert!(shown.contains("alice") && !shown.contains("hunter2"), "{shown}");
+    assert!(!format!("{:?}", builder.start()).contains("hunter2"));
+}
