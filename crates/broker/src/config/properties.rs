@@ -49,7 +49,7 @@ pub(crate) fn parse_text(text: &str) -> Result<Vec<Property>, MalformedEscape> {
 
 /// Decodes ISO-8859-1, as Kafka does whatever the editor has meant. Unlike Kafka, it skips a byte
 /// order mark, and decodes UTF-16 after one.
-fn decode(bytes: &[u8]) -> String {
+pub(crate) fn decode(bytes: &[u8]) -> String {
     let utf_16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let units: Vec<_> = bytes.as_chunks().0.iter().copied().map(unit).collect();
         String::from_utf16_lossy(&units)

@@ -4,6 +4,7 @@
 use super::directory::METADATA_LOG;
 use super::disk::{self, corrupt_file_error};
 use super::{METADATA_JOURNAL, migration};
+use crate::config::properties;
 use crate::random::SystemRandom;
 use kafka_coordination::LogDirectoryId;
 use kafka_coordination::lifecycle::MetaProperties;
@@ -94,8 +95,7 @@ impl Identity {
         bytes: &[u8],
         node_id: i32,
     ) -> io::Result<Option<LogDirectoryId>> {
-        let content = String::from_utf8_lossy(bytes);
-        let properties = MetaProperties::parse(content.trim_start_matches('\u{feff}'))
+        let properties = MetaProperties::parse(&properties::decode(bytes))
             .map_err(|error| corrupt_file_error(path, error))?;
         let cluster_id = self.cluster_id.get_or_insert_with(|| properties.cluster_id.clone());
         properties.verify(cluster_id, node_id).map_err(|error| {

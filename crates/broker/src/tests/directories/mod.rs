@@ -307,7 +307,10 @@ async fn the_empty_cluster_id_is_an_id_like_any_other() {
 
 #[tokio::test]
 async fn a_cluster_id_survives_the_rewrite_that_adds_the_directory_id() {
-    for (value, id) in [("", ""), (r"north\r", "north\r"), (r"a\\b ", r"a\b "), ("é", "é")] {
+    // Kafka reads the file as Latin-1, also if an editor has written UTF-8.
+    let foreign = [(r"\u00e9", "é"), ("é", "Ã©")];
+    let ascii = [("", ""), (r"north\r", "north\r"), (r"a\\b ", r"a\b ")];
+    for (value, id) in ascii.into_iter().chain(foreign) {
         let root = Directory::new("escaped-id").unwrap();
         write(&root, "a/meta.properties", &format!("version=1\ncluster.id={value}\nnode.id=7\n"));
         let member = Member::start(&paths(&root)[..1], "", &[]).unwrap();
