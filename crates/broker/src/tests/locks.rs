@@ -9,6 +9,20 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
+/// Locks the log of partition 0, as a write that hangs does, until the result is dropped.
+pub(super) async fn lock_log(test_broker: &TestBroker, topic: &'static str) -> mpsc::Sender<()> {
+    let (broker, (release, released)) = (Arc::clone(&test_broker.broker), mpsc::channel());
+    let (locked, is_locked) = tokio::sync::oneshot::channel();
+    thread::spawn(move || {
+        let topics = broker.topics();
+        let _log = topics.partition(topic, 0).unwrap().log();
+        locked.send(()).unwrap();
+        released.recv()
+    });
+    is_locked.await.unwrap();
+    release
+}
+
 #[tokio::test]
 async fn a_heartbeat_that_changes_nothing_locks_the_replicas_once() {
     let args = Args { rebalance_delay_ms: 0, ..Args::default() };
@@ -59,15 +73,7 @@ async fn batches_that_wait_for_their_log_delay_no_compressed_batch_of_another_lo
     let configs = [("compression.type", "gzip")];
     let stalled = create_with(&mut client, "stalled", &configs).await.unwrap();
     let other = create_with(&mut client, "other", &configs).await.unwrap();
-    let (broker, (release, released)) = (Arc::clone(&test_broker.broker), mpsc::channel::<()>());
-    let (locked, is_locked) = tokio::sync::oneshot::channel();
-    thread::spawn(move || {
-        let topics = broker.topics();
-        let _log = topics.partition("stalled", 0).unwrap().log();
-        locked.send(()).unwrap();
-        released.recv()
-    });
-    is_locked.await.unwrap();
+    let release = lock_log(&test_broker, "stalled").await;
 
     let mut waiting = Vec::new();
     for _ in 0..2 * test_broker.broker.limits.decompression_permits() {

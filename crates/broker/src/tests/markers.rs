@@ -4,6 +4,7 @@ use super::client::{Client, Failure, TestTopic};
 use super::error_codes::{
     INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED, UNKNOWN_TOPIC_OR_PARTITION,
 };
+use super::locks::lock_log;
 use super::transactional::TransactionalProducer;
 use super::transactions::{fetch_committed, read_committed_summary};
 use super::{Checks, TestBroker};
@@ -14,10 +15,7 @@ use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
 use kafka_protocol::messages::{DescribeProducersRequest, WriteTxnMarkersRequest};
-use std::sync::{Arc, mpsc};
-use std::thread;
 use std::time::Duration;
-use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 /// A producer's id, epoch, last sequence, coordinator epoch and current transaction start offset.
@@ -74,15 +72,7 @@ async fn a_marker_behind_a_write_that_hangs_does_not_abort_the_next_transaction(
     let (id, other_id) = (producer.id, producer.id + 1);
     producer.write(&topic, 0).await.unwrap();
 
-    let (broker, (release, released)) = (Arc::clone(&test_broker.broker), mpsc::channel::<()>());
-    let (locked, is_locked) = oneshot::channel();
-    thread::spawn(move || {
-        let topics = broker.topics();
-        let _log = topics.partition("stalled", 0).unwrap().log();
-        locked.send(()).unwrap();
-        released.recv()
-    });
-    is_locked.await.unwrap();
+    let release = lock_log(&test_broker, "stalled").await;
     let markers = [(&first, other_id), (&stalled, other_id), (&topic, id)];
     let markers = markers.map(|(topic, id)| marker(topic, id, 0, 0));
     let request = WriteTxnMarkersRequest::default().with_markers(markers.into());
