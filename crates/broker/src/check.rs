@@ -1,6 +1,7 @@
 //! `--check`: what would stop the start, found without changing a file or opening a port.
 
 use crate::args::Args;
+use crate::broker::Broker;
 use crate::config::file::ConfigError;
 use crate::{console, storage};
 use kafka_coordination::TopicName;
@@ -39,6 +40,11 @@ fn problems(args: &Args) -> Vec<String> {
         let (node_id, cluster_id) = (args.cluster.id, args.cluster.cluster_id.as_deref());
         let errors = storage::inspect(&args.log_dirs(), args.is_clustered(), node_id, cluster_id);
         problems.extend(errors.iter().map(|error| format!("{key}: {error}")));
+    }
+    // A broker in memory meets the remaining rules of a single node, such as those for `--topic`.
+    if problems.is_empty() && !args.is_clustered() {
+        let started = Broker::new(Args { data_dir: None, ..args.clone() });
+        problems.extend(started.err().map(|error| error.to_string()));
     }
     problems
 }

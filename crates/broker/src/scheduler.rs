@@ -9,7 +9,7 @@ use crate::tasks::propagate_panic;
 use crate::topics::{MetadataCache, Topics};
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
@@ -73,12 +73,24 @@ impl Scheduler {
         propagate_panic(spawn_blocking(move || task(&scheduler)).await);
     }
 
-    /// Flushes the logs when a segment is sealed or deleted, and retries after an error.
-    async fn flush(&self) {
+    /// Flushes the logs when a segment is sealed or deleted, or `flush.ms` has passed, and retries
+    /// after an error.
+    pub(crate) async fn flush(&self) {
         let retry = Duration::from_millis(CHECKPOINT_INTERVAL_MS.unsigned_abs().into());
+        let mut deadline: Option<Instant> = None;
         loop {
-            let _ = timeout(retry, self.logs.user_topic_resources.wakeups.flush.notified()).await;
-            self.run_blocking(|it| flush_logs(&it.cache.topics())).await;
+            let left = deadline.map_or(retry, |it| it.saturating_duration_since(Instant::now()));
+            let wakeup = self.logs.user_topic_resources.wakeups.flush.notified();
+            let _ = timeout(left.min(retry), wakeup).await;
+            let topics = self.cache.topics();
+            let flushed = spawn_blocking(move || {
+                flush_logs(&topics);
+                topics.replicas().filter_map(|it| it.log().flush_deadline()).min()
+            });
+            deadline = flushed.await.unwrap_or_else(|error| {
+                propagate_panic(Err(error));
+                None
+            });
             sleep(FLUSH_PAUSE).await;
         }
     }
@@ -93,7 +105,7 @@ impl Scheduler {
     }
 }
 
-/// Unlinks the deleted segments, and fsyncs the sealed ones.
+/// Unlinks the deleted segments, fsyncs the sealed ones, and applies `flush.ms`.
 pub(crate) fn flush_logs(topics: &Topics) {
     for partition in topics.replicas() {
         if let Err(error) = partition.flush() {

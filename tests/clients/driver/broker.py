@@ -7,12 +7,20 @@ import time
 
 from process import Died, Process
 
+# With this option a single node has Kafka's default, and does not sync each append.
+NO_FLUSHES = f"--config=log.flush.interval.messages={2**63 - 1}"
+
 
 class Broker:
-    """A running broker on a free port of the loopback address."""
+    """A running broker on a free port of the loopback address. Without `--data-dir` it is in memory."""
 
     def __init__(self, program, log, *flags):
         self._command = [str(program), "--auto-create", "off", *flags]
+        options = {flag.partition("=")[0] for flag in flags}
+        if "--data-dir" not in options:
+            self._command.append("--in-memory")
+        if "--controllers" in options:
+            self._command.append("--config=log.retention.hours=168")
         self._log = log
         self.address = "127.0.0.1:0"
         self.start()

@@ -29,8 +29,11 @@ def command_line(report: Report, broker: Broker, launcher: Launcher, program: Pa
     for arguments, code, pattern in (
         (["--version"], 0, r"^kafka-coordination-broker \d+\.\d+\.\d+\n$"),
         (["--heartbeat", "50000"], 2, r"^error: .*--heartbeat.*session timeout"),
-        (["--listen", broker.address], 1, r"^error: cannot listen on 127.*--listen"),
-        (["--topic", "a/b"], 1, r"^error: cannot create --topic a/b: .*ASCII alphanumerics"),
+        (["--listen=0"], 2, r"^error: --data-dir: missing.*--in-memory"),
+        (["--check"], 2, r"error: --data-dir: missing"),
+        (["--override", "listeners=SSL://127.0.0.1:0", "--in-memory"], 2, r"^error: listeners: .*--config-file"),
+        (["--listen", broker.address, "--in-memory"], 1, r"^error: cannot listen on 127.*--listen"),
+        (["--topic", "a/b", "--in-memory"], 1, r"^error: cannot create --topic a/b: .*ASCII alphanumerics"),
         (["--data-dir", __file__], 1, r"^error: --data-dir .* is not a directory"),
     ):
         ended = subprocess.run([program, *arguments], capture_output=True, text=True, timeout=SECONDS, check=False)
@@ -55,12 +58,13 @@ def command_line(report: Report, broker: Broker, launcher: Launcher, program: Pa
     check("warns of a partition count that it ignores", "--topic demo:12 is ignored: .* 3 partitions", shown)
     check("logs its shutdown on a terminal", "stopped", shown)
     check("and prints no counters there", r"stats \{", shown, holds=False)
-    check("unless they are requested", r"stats \{", on_terminal(program, "--stats-json"))
+    check("unless they are requested", r"stats \{", on_terminal(program, "--in-memory", "--stats-json"))
     quiet = on_terminal(program, *again, rust_log="warn")
     check("RUST_LOG=warn keeps warnings", "WARN", quiet)
     check("and hides the rest", "INFO", quiet, holds=False)
     check("logs no debug events by default", "DEBUG", shown, holds=False)
-    check("--verbose logs those of the library", "DEBUG kafka_coordination::", on_terminal(program, "--verbose"))
+    verbose = on_terminal(program, "--in-memory", "--verbose")
+    check("--verbose logs those of the library", "DEBUG kafka_coordination::", verbose)
     broker.start()
 
 

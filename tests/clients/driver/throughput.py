@@ -1,7 +1,8 @@
 """Records a second and processor time of the example broker, as ratios to those of one node of Apache Kafka.
 
 Kafka's performance tools produce and consume records with each broker. The script prints the medians of the rounds,
-after one more as a warm-up. Without `--stored`, the example broker has no data directory.
+after one more as a warm-up. Without `--stored`, the example broker has no data directory. With it, it flushes as seldom
+as Kafka does.
 """
 
 import argparse
@@ -13,7 +14,7 @@ from collections import defaultdict
 from contextlib import suppress
 from statistics import median
 
-from broker import Broker
+from broker import NO_FLUSHES, Broker
 from kafka import KafkaNode
 from kinds import JAVA, WORK
 from launcher import Launcher
@@ -44,7 +45,7 @@ def main():
     logs = WORK / "throughput"
     shutil.rmtree(logs, ignore_errors=True)
     logs.mkdir(parents=True)
-    flags = [f"--data-dir={logs / 'data'}"] if options.stored else []
+    flags = [f"--data-dir={logs / 'data'}", NO_FLUSHES] if options.stored else []
     brokers = {
         "kafka": KafkaNode(logs / "kafka", logs / "kafka.log", options=OPTIONS),
         "example": Broker(program, logs / "example.log", *flags),

@@ -68,6 +68,8 @@ impl Args {
         if self.is_clustered() {
             problems.note(self.merge_node_id(&file));
             problems.note(self.merge_member(&file));
+        } else {
+            problems.note(unsupported::check_policies(&file));
         }
         problems.note(self.merge_log_dirs(&file));
         problems.note(self.merge_authorizer(&file));

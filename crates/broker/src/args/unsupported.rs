@@ -23,6 +23,12 @@ const DEFAULT_PLUGINS: &[&str] = &[
     "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory",
 ];
 
+/// The plugins with which a controller guards topics and configs. A single node is its own controller.
+pub(super) const POLICY_KEYS: [&str; 2] =
+    ["alter.config.policy.class.name", "create.topic.policy.class.name"];
+pub(super) const NO_POLICIES: &str = "a single node cannot enforce this policy, since it loads no \
+    Java plugins. Remove this key, or join a cluster whose controllers have it";
+
 /// Each switch, its refused value, and the message.
 const STORAGE_SWITCHES: [(&str, bool, &str); 2] = [
     (
@@ -46,6 +52,12 @@ pub(super) fn check(file: &ConfigFile) -> Result<(), ConfigError> {
         _ => Ok(()),
     });
     ConfigError::all([check_roles(file)].into_iter().chain(plugins).chain(storage)).map(drop)
+}
+
+/// Refuses the policies in the file of a single node.
+pub(super) fn check_policies(file: &ConfigFile) -> Result<(), ConfigError> {
+    let policies = POLICY_KEYS.into_iter().filter_map(|key| file.non_empty(key));
+    ConfigError::all(policies.map(|it| Err::<(), _>(it.error(NO_POLICIES)))).map(drop)
 }
 
 fn check_roles(file: &ConfigFile) -> Result<(), ConfigError> {

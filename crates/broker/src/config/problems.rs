@@ -75,6 +75,10 @@ impl Problems {
         self.note(result).ok_or_else(|| ConfigError(mem::take(&mut self.0)))
     }
 
+    pub(crate) fn concerns(&self, key: &str) -> bool {
+        self.0.iter().any(|it| it.key == key)
+    }
+
     /// Replaces the problems of a key with their cause.
     pub(crate) fn replace(&mut self, key: &str, cause: ConfigError) {
         self.0.retain(|it| it.key != key);

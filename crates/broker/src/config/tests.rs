@@ -194,6 +194,7 @@ fn static_configs_are_the_defaults_of_topics() {
 #[test]
 fn ignored_overrides_are_listed() {
     let overrides = overrides(&[
+        ("file.delete.delay.ms", "1"),
         ("flush.messages", "1"),
         ("of.a.later.version", "1"),
         ("preallocate", "false"),
@@ -202,5 +203,9 @@ fn ignored_overrides_are_listed() {
         ("unclean.leader.election.enable", "true"),
     ]);
     let config = TopicConfig::restore(&defaults(), overrides);
-    assert!(config.ignored().eq(["flush.messages", "of.a.later.version", "remote.storage.enable"]));
+    assert!(config.ignored().eq([
+        "file.delete.delay.ms",
+        "of.a.later.version",
+        "remote.storage.enable"
+    ]));
 }

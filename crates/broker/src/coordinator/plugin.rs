@@ -14,9 +14,9 @@ use kafka_coordination::group::GroupEnv;
 use kafka_coordination::group::streams::TopologyDescription;
 use kafka_coordination::topology::{Ending, TopologyEpoch};
 use std::collections::HashMap;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Mutex;
-use std::{fs, io};
 use tracing::warn;
 
 /// The size limits for one description with its group id, and for all descriptions: of a
@@ -186,8 +186,13 @@ impl Plugin {
         }
         if let Some(directory) = &self.directory {
             let written = block(|| {
-                fs::create_dir_all(directory)?;
-                disk::replace(&directory.join(file_id.to_string()), &stored.encode(group_id))
+                if !directory.is_dir() {
+                    disk::create_dir(directory)?;
+                }
+                let path = directory.join(file_id.to_string());
+                disk::replace_synced(&path, &stored.encode(group_id))?;
+                // The push is acknowledged next, and the group's record then says that it is stored.
+                directory.ancestors().take(2).try_for_each(disk::sync)
             });
             if let Err(error) = written {
                 warn!(group = group_id, "topology description not stored: {error}");
@@ -204,7 +209,11 @@ impl Plugin {
         let state = &mut *lock(&self.state);
         let Some(stored) = state.groups.get(group_id) else { return Ending::Done };
         if let Some(directory) = &self.directory
-            && let Err(error) = block(|| disk::remove(&directory.join(stored.file_id.to_string())))
+            && let Err(error) = block(|| {
+                // No group would be left to delete a file that returns after a power failure.
+                disk::remove(&directory.join(stored.file_id.to_string()))?;
+                disk::sync(directory)
+            })
         {
             // The shard logs this message, and sends it to no client.
             return Ending::Failed(Some(error.to_string().into()));
@@ -224,7 +233,9 @@ impl Plugin {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::storage::disk::injection::{self, Loss};
     use crate::tests::crash::Directory;
+    use std::fs;
 
     fn epoch(number: i32) -> TopologyEpoch {
         TopologyEpoch::new(number).unwrap()
@@ -264,6 +275,19 @@ mod tests {
         assert_eq!(found, [None, Some(description(3)), None, Some(description(5))]);
         assert_eq!(plugin.get("later", epoch(2)), None);
         assert_eq!(disk::names(&directory).unwrap().len(), 3);
+    }
+
+    #[test]
+    fn a_push_and_a_deletion_survive_a_power_failure() {
+        let root = Directory::new("plugin-power").unwrap();
+        injection::track_flushes(root.path());
+        let open = || Plugin::open(Some(root.path().join("descriptions")), None).unwrap();
+        assert_eq!(open().set("group", epoch(1), &description(1)), Ending::Done);
+        injection::power_failure(Loss::DataAndNames);
+        assert_eq!(open().get("group", epoch(1)), Some(description(1)));
+        assert_eq!(open().delete("group"), Ending::Done);
+        injection::power_failure(Loss::DataAndNames);
+        assert_eq!(open().get("group", epoch(1)), None);
     }
 
     #[test]

@@ -18,6 +18,7 @@ use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The extensions of the files that are named by an offset.
 pub(super) const LOG: &str = "log";
@@ -119,8 +120,12 @@ pub(super) struct Files {
     pub(super) deleted: Vec<PathBuf>,
     /// The base offset below which all files are fsynced.
     pub(super) recovery_point: i64,
-    /// On a single node, an offset below which all batches are fsynced.
+    /// An offset below which all batches are fsynced. It may be within the active segment.
     pub(super) flushed_offset: i64,
+    /// When the first batch was appended that no flush by `flush.messages` or `flush.ms` has covered.
+    pub(super) unflushed_since: Option<Instant>,
+    /// Whether the name of the folder is known to be durable.
+    pub(super) is_name_synced: bool,
     /// The offsets of the [`UNFLUSHED`] files.
     pub(super) sealed_ends: BTreeSet<i64>,
     /// Whether any file may differ from what a clean shutdown leaves.
@@ -140,6 +145,8 @@ impl Files {
             deleted: Vec::new(),
             recovery_point: 0,
             flushed_offset: 0,
+            unflushed_since: None,
+            is_name_synced: false,
             sealed_ends: BTreeSet::new(),
             has_changed: false,
             has_stale_checkpoint: true,
@@ -223,9 +230,13 @@ impl Files {
         self.forget_sealed_ends(|end| end <= base);
     }
 
-    /// Whether the batches below this offset are known to be fsynced.
+    /// The offset below which the batches are known to be fsynced.
+    pub(super) fn flushed_until(&self) -> i64 {
+        self.recovery_point.max(self.flushed_offset)
+    }
+
     pub(super) fn is_flushed_until(&self, offset: i64) -> bool {
-        offset <= self.recovery_point.max(self.flushed_offset)
+        offset <= self.flushed_until()
     }
 
     pub(super) fn record_sealed_end(&mut self, end: i64) {

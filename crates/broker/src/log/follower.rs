@@ -268,6 +268,8 @@ impl LocalLog {
         let Some(files) = &mut self.files else { return };
         let recovery_point = files.recovery_point.min(base);
         files.recovery_point = recovery_point;
+        // New batches at these offsets would count as flushed.
+        files.flushed_offset = files.flushed_offset.min(end);
         files.lower_checkpoints(|it| {
             (it.recovery_point, it.first_dirty) = (Some(recovery_point), first_dirty);
             it.is_contiguous = false;

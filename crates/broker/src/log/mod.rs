@@ -8,7 +8,7 @@
 //! | [`sizes`] | how many bytes a waiting fetch could read |
 //! | [`permit`] | the limit on the responses that wait for the disk |
 //! | [`files`] | the folder, and the queue of its renames and deletions |
-//! | [`local`], [`flush`] | appends and rolls; what is fsynced, and when |
+//! | [`local`], [`flush`], [`flush_interval`] | appends and rolls; what is fsynced, and when |
 //! | [`follower`] | the `LogStorage` trait: a follower's appends and truncations, and the replay |
 //! | [`retention`], [`compaction`] | removing records; replacing a log with a copy of the leader's |
 //! | [`listing`], [`scan`], [`recovery`] | opening a folder |
@@ -22,6 +22,7 @@ mod config;
 mod epochs;
 mod files;
 mod flush;
+mod flush_interval;
 mod follower;
 mod gaps;
 mod indexes;
@@ -45,6 +46,7 @@ pub(crate) use compaction::{CopiedSegments, compact, reclaim};
 pub(crate) use config::{LogConfig, LogContext};
 pub(crate) use files::LogFolder;
 pub(crate) use flush::{flush, flush_for_start_offset};
+pub(crate) use flush_interval::flush_if_overdue;
 pub(crate) use manager::{LogManager, Replica};
 pub(crate) use permit::{DISK_PERMITS, DiskPermit};
 pub(crate) use reader::{find_timestamp, read_blocking};

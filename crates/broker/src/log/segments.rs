@@ -252,6 +252,18 @@ impl Segments {
         Ok(())
     }
 
+    /// Removes the batch that was just [written](Self::write). It needs no further file descriptor if
+    /// the file is open. After an error, the next write removes the batch.
+    pub(super) fn undo_write(&mut self) -> io::Result<()> {
+        let path = self.path(self.active_base(), SegmentFile::Log);
+        match (self.active_file.take(), self.active().zip(path)) {
+            (Some((file, _)), Some((active, path))) => {
+                disk::set_len(&file, active.size_bytes).map_err(with_path(&path))
+            }
+            _ => self.cut_partial_write(),
+        }
+    }
+
     /// Removes what an append has left in the active `.log` file if its rollback has failed too. The
     /// next [write](Self::write) to that file would do the same.
     pub(super) fn cut_partial_write(&self) -> io::Result<()> {

@@ -72,7 +72,7 @@ pub(crate) struct LogResources {
 /// How logs ask the scheduler for work.
 #[derive(Debug, Default)]
 pub(crate) struct Wakeups {
-    /// A segment is sealed or deleted.
+    /// A segment is sealed or deleted, or `flush.ms` has set a deadline.
     pub(crate) flush: Notify,
     /// The disk, or the memory for a coordinator's log, is full.
     pub(crate) reclaim: Notify,

@@ -75,9 +75,9 @@ impl Partition {
         if is_due { self.replicas.cleaner.count(reclaim).map(drop) } else { Ok(()) }
     }
 
-    /// Unlinks the deleted segments, and fsyncs the sealed ones.
+    /// Unlinks the deleted segments, fsyncs the sealed ones, and applies `flush.ms`.
     pub(crate) fn flush(&self) -> io::Result<()> {
-        log::flush(&self.log)
+        log::flush(&self.log).and(log::flush_if_overdue(&self.log))
     }
 
     /// Locks the log, and brings its high watermark up to date.

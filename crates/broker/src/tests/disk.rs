@@ -5,6 +5,7 @@ use super::configs::create_with;
 use super::crash::Directory;
 use super::error_codes::INVALID_REQUEST;
 use super::fetcher::Fetcher;
+use super::flushes::no_flushes;
 use super::producers::{new_producer, nth_batch};
 use super::retention::delete;
 use super::transactional::TransactionalProducer;
@@ -27,8 +28,10 @@ fn args(directory: &Directory) -> Args {
     Args { data_dir: Some(directory.path().to_owned()), ..Args::default() }
 }
 
+/// Starts a broker that leaves its records unflushed, so that a power failure can take them.
 pub(super) async fn start(directory: &Directory) -> (TestBroker, Client) {
-    let (test_broker, _server) = TestBroker::start(args(directory)).await.unwrap();
+    let args = Args { config: no_flushes(), ..args(directory) };
+    let (test_broker, _server) = TestBroker::start(args).await.unwrap();
     let client = Client::connect(test_broker.address).await.unwrap();
     (test_broker, client)
 }
@@ -164,7 +167,8 @@ async fn an_async_worker_changes_no_file() {
     let directory = Directory::new("on-worker").unwrap();
     let (_test_broker, mut client) = start(&directory).await;
     OPERATIONS_ON_WORKER.set(0);
-    let topic = create_with(&mut client, "t", &[("segment.bytes", "9500000")]).await.unwrap();
+    let configs = [("flush.messages", "1"), ("segment.bytes", "9500000")];
+    let topic = create_with(&mut client, "t", &configs).await.unwrap();
     let id = new_producer(&mut client).await.unwrap();
     assert_eq!(OPERATIONS_ON_WORKER.get(), 0, "the journal");
     // The produced batches are small, since a large request leaves the worker anyway.

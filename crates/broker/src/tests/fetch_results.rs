@@ -85,7 +85,8 @@ async fn fetch_max_bytes_limits_a_response_apart_from_its_first_batch() {
 #[tokio::test]
 async fn an_invalid_fetch_max_bytes_gets_a_warning_and_the_default() {
     let option = "--config fetch.max.bytes=1023";
-    let warnings = Args::load(format!("broker {option}").split(' ')).unwrap().startup_warnings();
+    let warnings =
+        Args::load(format!("broker --in-memory {option}").split(' ')).unwrap().startup_warnings();
     assert!(warnings.iter().any(|it| it.starts_with("fetch.max.bytes: expected")), "{warnings:?}");
     let (_broker, mut client, topic) = start(option).await;
     let size = append(&mut client, &topic, 10, 230).await;

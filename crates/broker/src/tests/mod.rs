@@ -10,6 +10,7 @@ mod error_codes;
 mod failed_disk;
 pub(crate) mod fake_controller;
 mod fetch_results;
+pub(crate) mod flushes;
 mod full_disk;
 mod groups;
 mod half_close;

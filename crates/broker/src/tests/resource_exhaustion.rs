@@ -6,6 +6,7 @@ use super::client::{Client, TestTopic, batch, encode};
 use super::configs::create_with;
 use super::crash::Directory;
 use super::error_codes::{KAFKA_STORAGE_ERROR, POLICY_VIOLATION};
+use super::flushes::no_flushes;
 use super::retention::keyed_batch;
 use super::transactional::TransactionalProducer;
 use super::transactions::{fetch_committed, read_committed_summary};
@@ -85,16 +86,19 @@ async fn delete_group(client: &mut Client, id: &str) -> bool {
 /// The broker runs on the thread of the test, so that its file operations can be made to fail.
 #[test]
 fn a_write_is_durable_if_and_only_if_it_is_acknowledged() {
-    for (successes, failures) in (0..30).flat_map(|it| [(it, 1), (it, 1_000)]) {
+    // If an fsync fails and then the removal of its batch, a crash keeps that batch. So with the default
+    // config only one operation fails here. The simulation of the logs has longer faults.
+    let cases = [(1, vec![]), (1, no_flushes()), (1_000, no_flushes())];
+    for (successes, (failures, config)) in (0..30).flat_map(|it| cases.clone().map(|c| (it, c))) {
         // Dropping the runtime stops its brokers.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(write_while_failing(successes, failures));
+        runtime.block_on(write_while_failing(successes, failures, config));
     }
 }
 
-async fn write_while_failing(successes: usize, failures: usize) {
+async fn write_while_failing(successes: usize, failures: usize, config: Vec<(String, String)>) {
     let directory = Directory::new("acknowledged").unwrap();
-    let (test_broker, mut client) = start(args_with_data_dir(&directory)).await;
+    let (test_broker, mut client) = start(Args { config, ..args_with_data_dir(&directory) }).await;
     let topic = client.create("t", 1).await.unwrap();
     assert!(commit(&mut client, "g", &topic, 1, 10).await);
     assert!(commit(&mut client, "keep", &topic, 1, 7).await);

@@ -264,3 +264,21 @@ pub(super) async fn delete(client: &mut Client, topic: &TestTopic) -> Result<(),
         response => Err(format!("{} cannot be deleted: {response:?}", topic.name).into()),
     }
 }
+
+#[tokio::test]
+async fn no_topic_is_deleted_unless_delete_topic_enable_allows_it() {
+    for is_enabled in [false, true] {
+        let config = vec![("delete.topic.enable".to_owned(), is_enabled.to_string())];
+        let args = crate::args::Args { config, ..Default::default() };
+        let (test_broker, _server) = TestBroker::start(args).await.unwrap();
+        let mut client = Client::connect(test_broker.address).await.unwrap();
+        let topic = client.create("t", 1).await.unwrap();
+        let error = delete(&mut client, &topic).await.err().map(|it| it.to_string());
+        assert_eq!(
+            error.as_ref().is_some_and(|it| it.contains("error_code: 73")),
+            !is_enabled,
+            "{error:?}"
+        );
+        assert_eq!(test_broker.broker.topics().by_name("t").is_none(), is_enabled);
+    }
+}

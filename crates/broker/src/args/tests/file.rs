@@ -106,15 +106,6 @@ fn options_override_the_file_and_configs_override_both() {
 }
 
 #[test]
-fn without_a_file_the_keys_of_a_node_are_ignored() {
-    let args = Args::load(["b", "--config", "log.dirs=/a", "--config", "listeners=SSL://:1"]);
-    let args = args.unwrap();
-    assert!(args.static_config().ignored().eq(["listeners", "log.dirs"]));
-    assert_eq!(args.log_dirs(), [] as [PathBuf; 0]);
-    assert_eq!(listeners(&args), ["PLAINTEXT 127.0.0.1:9092 127.0.0.1 7"]);
-}
-
-#[test]
 fn missing_keys_have_the_defaults_of_kafka_in_a_cluster() {
     let load = |more| {
         Args::with_properties(format!("node.id=1\ncontroller.quorum.voters=0@c:1\n{more}"), "")

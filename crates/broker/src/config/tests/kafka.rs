@@ -45,6 +45,8 @@ fn each_config_has_kafkas_type_default_and_range() {
         let range: [i64; 2] = match kind {
             // Kafka checks these after its definitions, which the next test covers.
             _ if ["log.retention.ms", "log.roll.ms"].contains(&name) => continue,
+            // Its range is that of `flush.ms`, to which a negative value is raised.
+            _ if name == "log.flush.interval.ms" => continue,
             // Only the one class that Kafka has.
             _ if name == "replica.selector.class" => continue,
             ConfigType::Short(min) => [min.into(), i16::MAX.into()],
@@ -154,7 +156,7 @@ async fn what_a_release_accepted_starts_with_a_warning() {
         Broker::new(args).unwrap();
     }
     assert_eq!(load("log.retention.hours=0 log.retention.ms=1").unwrap().warnings, [""; 0]);
-    assert_eq!(Args::load(["b", "--heartbeat", "500"]).unwrap().warnings, [""; 0]);
+    assert_eq!(Args::load(["b", "--in-memory", "--heartbeat", "500"]).unwrap().warnings, [""; 0]);
 }
 
 #[test]

@@ -103,8 +103,8 @@ fn the_recovery_point_does_not_rise_once_the_disk_has_failed() {
     let directory = Directory::new("failed").unwrap();
     let log = Mutex::new(Log::open(&log_context(200), directory.path(), NOW).unwrap().0);
     let recovery_points = [false, false, true].map(|has_failed| {
-        injection::HAS_DISK_FAILED.set(has_failed);
         lock(&log).produce(&batch(&[1], 200).unwrap(), NOW).unwrap();
+        injection::HAS_DISK_FAILED.set(has_failed);
         flush(&log).unwrap();
         lock(&log).local.files.as_ref().unwrap().recovery_point
     });

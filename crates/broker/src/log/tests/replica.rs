@@ -284,3 +284,25 @@ fn compaction_stops_at_the_high_watermark_and_keeps_the_epochs() {
     assert_eq!(parse(&log.bytes()).count(), 5);
     assert_eq!(open(&directory).leader_epochs().entries().len(), 10);
 }
+
+#[test]
+fn a_replica_applies_flush_messages_also_after_a_truncation() {
+    for (flush_messages, kept) in [(1, 2), (i64::MAX, 1)] {
+        let (directory, mut context) =
+            (Directory::new("flushed-replica").unwrap(), replica_context());
+        (context.config.flush_messages, context.config.topic.segment_bytes) =
+            (flush_messages, 1 << 20);
+        injection::track_flushes(directory.path());
+        let open = || Log::open(&context, directory.path(), NOW).unwrap().0;
+        let (mut log, batch) = (open(), crate::self_test::client::batch(&[1], 10).unwrap());
+        for _ in 0..3 {
+            log.append_uncommitted(&LogValidator::default(), &batch, NOW).unwrap();
+        }
+        let stored = log.bytes();
+        truncate(&mut log, 1).unwrap();
+        let fetched = parse(&stored).nth(1).unwrap();
+        LocalLogStorage::new(&mut log.local, NOW).append(&fetched, &log.state).unwrap();
+        injection::power_failure(injection::Loss::DataAndNames);
+        assert_eq!(open().end(), kept);
+    }
+}

@@ -28,7 +28,7 @@ pub(crate) const TEMP_EXTENSION: &str = "new";
 const EIO: i32 = 5;
 
 /// The first error that indicated a failed disk. A member of a cluster then stops. A single node
-/// goes on, but no recovery point rises, and its shutdown is not clean.
+/// serves reads, but refuses appends. No recovery point rises, and the shutdown is not clean.
 pub(crate) static FIRST_DISK_FAILURE: LazyLock<watch::Sender<Option<String>>> =
     LazyLock::new(watch::Sender::default);
 

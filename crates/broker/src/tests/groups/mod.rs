@@ -4,7 +4,7 @@ mod consumer;
 mod consumer_protocol;
 mod full_log;
 mod offsets;
-mod persistence;
+pub(super) mod persistence;
 mod resource_limits;
 mod samples;
 mod share;

@@ -130,7 +130,7 @@ async fn delete_offsets_and_groups(
 }
 
 /// Fetches a group's committed offset for partition 0, and the error code.
-async fn fetch_offset(
+pub(crate) async fn fetch_offset(
     client: &mut Client,
     group: &'static str,
     topic: &TestTopic,

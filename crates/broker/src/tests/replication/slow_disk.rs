@@ -96,15 +96,18 @@ impl Waiters {
     }
 }
 
-/// A single node with two topics that have a record each.
+/// The topic config that leaves the first records unflushed.
+const UNFLUSHED: (&str, &str) = ("flush.messages", "1000");
+
+/// A single node with two topics that have a record each. That of "slow" is not flushed.
 async fn single_node(name: &str) -> (Directory, Waiters, [TestTopic; 2]) {
     let directory = Directory::new(name).unwrap();
     let data_dir = Some(directory.path().to_owned());
     let args = Args { data_dir, rebalance_delay_ms: 0, ..Args::default() };
     let (TestBroker { address, broker }, _server) = TestBroker::start(args).await.unwrap();
     let mut client = Client::connect(address).await.unwrap();
-    let topics =
-        [client.create("slow", 1).await.unwrap(), client.create("other", 1).await.unwrap()];
+    let slow = create_with(&mut client, "slow", &[UNFLUSHED]).await.unwrap();
+    let topics = [slow, client.create("other", 1).await.unwrap()];
     for topic in &topics {
         assert_eq!(client.produce(topic, 0, record()).await.unwrap(), (0, 0));
     }
@@ -162,7 +165,8 @@ fn a_held_fsync_for_a_checkpoint_stalls_no_first_append_to_another_log() {
     on_two_workers(async {
         let (directory, waiters, _) = single_node("held-checkpoint").await;
         let mut client = Client::connect(waiters.address).await.unwrap();
-        let expiring = create_with(&mut client, "expiring", &[("retention.bytes", "0")]).await;
+        let expiring =
+            create_with(&mut client, "expiring", &[UNFLUSHED, ("retention.bytes", "0")]).await;
         assert_eq!(client.produce(&expiring.unwrap(), 0, record()).await.unwrap(), (0, 0));
         let hold = Hold::new(&directory.path().join("expiring-0"));
         let broker = Arc::clone(&waiters.broker);

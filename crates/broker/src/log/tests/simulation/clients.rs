@@ -8,6 +8,7 @@ use super::world::{Topic, World};
 use crate::config::{ConfigOverrides, TopicConfig};
 use crate::partition::Partition;
 use crate::self_test::client::{self, TestTopic};
+use crate::storage::disk::{self, injection};
 use kafka_coordination::broker::LogValidator;
 use kafka_coordination::{ErrorCode, Timestamp, TopicId};
 use kafka_protocol::messages::DeleteRecordsRequest;
@@ -44,6 +45,9 @@ struct Leader<'a> {
     replica: &'a mut Replica,
     deletable: i64,
     now: Timestamp,
+    flushes_appends: bool,
+    /// Whether it is a single node whose disk had failed before this step.
+    refuses_appends: bool,
 }
 
 impl Leader<'_> {
@@ -88,6 +92,13 @@ impl Leader<'_> {
     }
 
     fn note_response(self, batch: Batch, sent: Result<i64, i16>) {
+        // Its fsync has failed, and so may have the cut. Without that, nothing tells the next start
+        // that the batch was refused.
+        let is_cut_doubtful = self.node.faults().len() > self.node.earlier_faults + 1
+            || self.node.run(injection::is_killed);
+        if self.flushes_appends && sent.is_err() && is_cut_doubtful {
+            return self.replica.may_return(batch);
+        }
         let last = self.history().window(batch.header.producer_id).next();
         // The retry of a forgotten batch is written like a new one. If the disk refuses it, the next
         // batch gets the same error, since these producers do not repeat the retry as real ones do.
@@ -97,11 +108,17 @@ impl Leader<'_> {
         {
             return;
         }
+        if self.refuses_appends {
+            return assert!(sent.is_err(), "14, a failed disk takes an append");
+        }
         if let Some(offset) = self.node.expect_ok(sent) {
             assert!(offset == batch.base(), "8, a new batch is taken for a retry: offset {offset}");
             let (mut history, end) = (self.history().clone(), batch.end());
             history.push(batch);
             self.replica.appended(history, end);
+            if self.flushes_appends {
+                self.replica.flushed = end;
+            }
         }
     }
 }
@@ -118,6 +135,8 @@ impl World {
             replica,
             deletable: topic.deletable,
             now,
+            flushes_appends: self.plan.flushes_appends,
+            refuses_appends: !node.args.is_clustered() && node.run(disk::has_failed),
         })
     }
 

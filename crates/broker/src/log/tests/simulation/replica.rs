@@ -71,6 +71,13 @@ impl Replica {
         self.earlier.clear();
     }
 
+    /// Follows a refused append that a crash may still leave in the log.
+    pub(super) fn may_return(&mut self, batch: Batch) {
+        let (mut history, end) = (self.current.history.clone(), batch.end());
+        history.push(batch);
+        self.earlier.push(Version { history, high_watermark: end, end, ..self.current });
+    }
+
     fn begin_version(&mut self, history: &History, log: &Log) {
         let (start, high_watermark, end) = (log.start(), log.state.high_watermark(), log.end());
         let version = Version { history: history.until(end), start, high_watermark, end };

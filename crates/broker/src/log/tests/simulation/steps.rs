@@ -106,6 +106,8 @@ pub(super) enum Space {
 pub(super) struct Plan {
     pub(super) seed: u64,
     pub(super) nodes: usize,
+    /// Whether a single node has its default of `flush.messages`. Otherwise it has Kafka's.
+    pub(super) flushes_appends: bool,
     pub(super) segment_bytes: usize,
     /// How often the power fails when a process has ended.
     pub(super) power_failure_percent: usize,
@@ -174,6 +176,7 @@ impl Plan {
         let mut plan = Self {
             seed,
             nodes,
+            flushes_appends: seed.is_multiple_of(4),
             segment_bytes: dice.pick(&[170, 260, 450]),
             power_failure_percent: dice.pick(&[30, 60, 90]),
             start_percent: if nodes == 1 { 100 } else { dice.pick(&[5, 50, 100, 100]) },

@@ -274,6 +274,10 @@ impl World {
             node.set_space(Space::Free);
             node.run(|| injection::fail_after(0, 0));
         }
+        // A single node takes no append until its restart.
+        if self.nodes[0].has_failed_disk() {
+            self.shut_down(0);
+        }
         self.start_nodes(100);
         for topic in 0..TOPICS.len() {
             self.step(&Step::Produce { topic, producer: NON_IDEMPOTENT_PRODUCER });

@@ -1,0 +1,117 @@
+//! The starts that are refused for an oversight, and their ordinary neighbours.
+
+use crate::args::Args;
+use crate::check;
+use crate::tests::crash::Directory;
+use std::fs;
+use std::process::ExitCode;
+
+const MEMBER: &str = "--controllers 127.0.0.1:1 --cluster-id c --id 7";
+
+/// The keys or options at which a start is refused. `--check` must report the same ones.
+#[track_caller]
+fn refused(options: &str, variables: &[(&str, &str)], file: &str) -> Vec<String> {
+    let load = |more| {
+        let line = format!("broker {options} {more}");
+        let environment = variables.iter().copied().collect();
+        Args::load_with(line.split_whitespace(), environment, |_| Ok(file.into()))
+    };
+    let keys = |text: &str| -> Vec<String> {
+        let errors = text.lines().filter_map(|it| it.strip_prefix("error: "));
+        errors.map(|it| it.split(": ").next().unwrap().to_owned()).collect()
+    };
+    let at_start = load("").err().map_or_else(Vec::new, |error| {
+        assert_eq!(error.exit_code(), 2);
+        keys(&error.to_string())
+    });
+    let mut output = Vec::new();
+    let status = check::run(&load("--check").unwrap(), &mut output);
+    assert_eq!(status, ExitCode::from(if at_start.is_empty() { 0 } else { 2 }));
+    assert_eq!(keys(str::from_utf8(&output).unwrap()), at_start);
+    at_start
+}
+
+#[test]
+fn a_single_node_needs_a_directory_or_in_memory() {
+    let root = Directory::new("oversight-storage").unwrap();
+    let path = root.path().display();
+    let log_dirs = format!("log.dirs={path}");
+    for (options, file, expected) in [
+        ("", "", &["--data-dir"][..]),
+        ("file", "log.dris=/a", &["--data-dir"]),
+        ("file", "log.dirs=/a,/b", &["log.dirs"]),
+        ("file --in-memory", &log_dirs, &["--in-memory"]),
+        ("--in-memory", "", &[]),
+        ("file --in-memory", "", &[]),
+        (&format!("--data-dir {path}"), "", &[]),
+        ("file", &log_dirs, &[]),
+    ] {
+        assert_eq!(refused(options, &[], file), expected, "{options}, {file}");
+    }
+    assert_eq!(refused("", &[("KAFKA_LOG_DIRS", "/a")], ""), ["--data-dir"]);
+    Args::load(["broker", "--self-test"]).unwrap();
+}
+
+#[test]
+fn without_a_file_the_keys_of_a_file_are_refused() {
+    for key in ["log.dirs", "listeners", "authorizer.class.name", "ssl.keystore.location"] {
+        assert_eq!(refused(&format!("--in-memory --override {key}=a"), &[], ""), [key]);
+    }
+    let others = "--in-memory --config num.io.threads=4 --config log.retention.hours=1";
+    assert_eq!(refused(others, &[], ""), [""; 0]);
+    let with_file = "file --in-memory --override listeners=PLAINTEXT://127.0.0.1:0";
+    assert_eq!(refused(with_file, &[], ""), [""; 0]);
+}
+
+#[test]
+fn without_a_file_only_the_variables_that_ask_for_security_are_refused() {
+    const LISTENERS: &str = "KAFKA_LISTENERS";
+    const MAP: &str = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP";
+    const AUTHORIZER: &str = "KAFKA_CFG_AUTHORIZER_CLASS_NAME";
+    let named = (LISTENERS, "INNER://:1, outer://:2");
+    for (variables, expected) in [
+        (&[(LISTENERS, "PLAINTEXT://:1,SASL_PLAINTEXT://:2")][..], &[LISTENERS][..]),
+        (&[named, (MAP, "INNER:PLAINTEXT, OUTER:ssl")], &[LISTENERS]),
+        (&[(AUTHORIZER, "StandardAuthorizer")], &[AUTHORIZER]),
+        (&[named, (MAP, "INNER:PLAINTEXT,OUTER:PLAINTEXT,SSL:SSL")], &[]),
+        (&[(AUTHORIZER, ""), ("KAFKA_NODE_ID", "1"), ("KAFKA_SASL_PASSWORD", "a")], &[]),
+    ] {
+        assert_eq!(refused("--in-memory", variables, ""), expected, "{variables:?}");
+        assert_eq!(refused("file --in-memory", variables, ""), [""; 0]);
+    }
+}
+
+#[test]
+fn a_new_member_without_a_file_needs_a_retention() {
+    let root = Directory::new("oversight-retention").unwrap();
+    let member = format!("{MEMBER} --data-dir {}", root.path().display());
+    assert_eq!(refused(&member, &[], ""), ["log.retention.hours"]);
+    for options in ["--config log.retention.hours=-1", "--config log.retention.ms=9", "file"] {
+        let file = "listeners=PLAINTEXT://127.0.0.1:0";
+        assert_eq!(refused(&format!("{member} {options}"), &[], file), [""; 0], "{options}");
+    }
+    fs::write(root.path().join("meta.properties"), "version=1\ncluster.id=c\nnode.id=7").unwrap();
+    assert_eq!(refused(&member, &[], ""), [""; 0]);
+}
+
+#[test]
+fn only_a_single_node_refuses_the_policies_of_a_controller() {
+    let root = Directory::new("oversight-policies").unwrap();
+    let member = format!("{MEMBER} --data-dir {}", root.path().display());
+    for key in ["alter.config.policy.class.name", "create.topic.policy.class.name"] {
+        let file = format!("listeners=PLAINTEXT://127.0.0.1:0\n{key}=a.Policy");
+        assert_eq!(refused("file --in-memory", &[], &file), [key]);
+        assert_eq!(refused(&format!("--in-memory --config {key}=a.Policy"), &[], ""), [key]);
+        assert_eq!(refused("file --in-memory", &[], &format!("{key}=")), [""; 0]);
+        assert_eq!(refused(&format!("file {member}"), &[], &file), [""; 0]);
+    }
+}
+
+#[test]
+fn the_check_finds_topics_that_a_start_cannot_create() {
+    for (topics, code) in [("a.b --topic a_b", 2), ("a:100001", 2), ("a.b --topic a.b:3", 0)] {
+        let line = format!("broker --check --in-memory --topic {topics}");
+        let status = check::run(&Args::load(line.split(' ')).unwrap(), Vec::new());
+        assert_eq!(status, ExitCode::from(code), "{topics}");
+    }
+}

@@ -1,0 +1,104 @@
+//! `flush.messages` and `flush.ms`: fsyncs of the batches, before their segment is sealed.
+
+use super::files::LOG;
+use super::{LocalLog, Log};
+use crate::storage::disk;
+use crate::sync::lock;
+use kafka_coordination::log::SegmentFile;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+/// Applies `flush.ms`. The log is not locked meanwhile.
+pub(crate) fn flush_if_overdue(log: &Mutex<Log>) -> io::Result<()> {
+    let mut locked = lock(log);
+    if locked.flush_deadline().is_none_or(|deadline| Instant::now() < deadline) {
+        return Ok(());
+    }
+    let local = &mut locked.local;
+    let (paths, end, generation) =
+        (local.unflushed_batches(), local.end(), local.segments.generation);
+    let since = local.files.as_mut().and_then(|files| files.unflushed_since.take());
+    drop(locked);
+
+    let synced = paths.iter().try_for_each(|path| disk::sync(path));
+    let local = &mut lock(log).local;
+    let Some(files) = &mut local.files else { return Ok(()) };
+    // No later fsync could prove anything, so the flush is not repeated.
+    disk::check_not_failed()?;
+    // After a truncation or a compaction, `end` or the paths may be those of other batches.
+    if synced.is_ok() && local.segments.generation == generation {
+        files.flushed_offset = files.flushed_offset.max(end);
+        files.is_name_synced = true;
+    } else {
+        files.unflushed_since = since;
+    }
+    synced
+}
+
+impl Log {
+    /// When `flush.ms` requires the next flush, if it requires one.
+    pub(crate) fn flush_deadline(&self) -> Option<Instant> {
+        let since = self.local.files.as_ref()?.unflushed_since?;
+        since.checked_add(self.local.config.flush_interval?)
+    }
+}
+
+impl LocalLog {
+    /// Applies `flush.messages` to the batch that was just written, and that ends at `end`. The log
+    /// stays locked, so that no reader sees a record that a power failure can still take. After an
+    /// error the batch is removed.
+    pub(super) fn flush_appended(&mut self, end: i64) -> io::Result<()> {
+        let Some(files) = &mut self.files else { return Ok(()) };
+        let (unflushed, interval) = (end - files.flushed_until(), self.config.flush_interval);
+        if unflushed < self.config.flush_messages && interval != Some(Duration::ZERO) {
+            if files.unflushed_since.is_none() {
+                files.unflushed_since = Some(Instant::now());
+                if interval.is_some() {
+                    self.resources.wakeups.flush.notify_one();
+                }
+            }
+            return Ok(());
+        }
+        if let Err(error) = self.sync_batches() {
+            // The batch is whole, so the next start would take it, though it is refused.
+            let _ = self.segments.undo_write().and_then(|()| self.sync_batches());
+            return Err(error);
+        }
+        if let Some(files) = &mut self.files {
+            (files.flushed_offset, files.unflushed_since, files.is_name_synced) = (end, None, true);
+        }
+        Ok(())
+    }
+
+    fn sync_batches(&self) -> io::Result<()> {
+        let base = self.segments.active_base();
+        let active = self.segments.path(base, SegmentFile::Log);
+        for path in self.unflushed_batches() {
+            match self.segments.open_file(base, SegmentFile::Log) {
+                Some(file) if active.as_ref() == Some(&path) => disk::sync_file(file, &path)?,
+                _ => disk::sync(&path)?,
+            }
+        }
+        // Another thread's fsync of the same file may have got the error.
+        disk::check_not_failed()
+    }
+
+    /// What to fsync so that all batches survive a power failure. Unless the active segment is new,
+    /// that is one file. Recovery rebuilds the indexes.
+    fn unflushed_batches(&self) -> Vec<PathBuf> {
+        let Some(files) = &self.files else { return Vec::new() };
+        let flushed = files.flushed_until();
+        // A roll may have cut a refused batch off the segment of the last flushed one.
+        let first = self.segments.containing(flushed - 1).map_or(i64::MIN, |it| it.base_offset);
+        let segments = self.segments.within(first..i64::MAX).iter();
+        let mut paths: Vec<_> = segments.map(|it| files.path(it.base_offset, LOG)).collect();
+        let folder = &files.folder.path;
+        if flushed <= self.segments.active_base() {
+            paths.push(folder.clone());
+        }
+        paths.extend(folder.parent().filter(|_| !files.is_name_synced).map(PathBuf::from));
+        paths
+    }
+}
