@@ -1,0 +1,77 @@
+"""Records a second of a single example broker with its default sync, and with `log.flush.interval.messages` raised.
+
+librdkafka's producers send records of 1 kB with `acks=all`, each from a process of its own. Each run has a new broker
+and directory. The two configs take turns, and the script prints the medians of the rounds as a table.
+"""
+
+import argparse
+import os
+import shutil
+import subprocess
+import time
+from pathlib import Path
+from statistics import median
+
+from broker import NO_FLUSHES, Broker
+from kinds import CONFLUENT, HERE, WORK
+from programs import build, limit
+
+RUN_SECONDS = 1800
+DIRECTORY = WORK / "flush-cost"
+# The name, the number of producers, the number of partitions, and the mode of `timed_producers.py`.
+LOADS = (
+    ("one, with its default batching", 1, 1, "batch"),
+    ("one, with its default batching", 1, 12, "batch"),
+    ("one that waits for each record", 1, 1, "wait"),
+    ("eight that wait for each record", 8, 1, "wait"),
+    ("eight that wait for each record", 8, 12, "wait"),
+)
+
+
+def sync_ms() -> float:
+    """The median time of an append of 1 kB with its sync."""
+    times = []
+    with (DIRECTORY / "probe").open("ab", buffering=0) as file:
+        for _ in range(200):
+            start = time.perf_counter()
+            file.write(bytes(1000))
+            os.fsync(file.fileno())
+            times.append(time.perf_counter() - start)
+    return 1000 * median(times)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        prog="tests/clients/flush-cost", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--program", type=Path, metavar="PATH", help="a broker that is built already")
+    parser.add_argument("--seconds", type=float, default=1.5, metavar="N", help="of one run (1.5)")
+    parser.add_argument("--rounds", type=int, default=3, metavar="N", help="of which the median counts (3)")
+    options = parser.parse_args()
+    program = options.program or build("broker")
+    limit(RUN_SECONDS)
+    *python, _ = CONFLUENT.install()
+    shutil.rmtree(DIRECTORY, ignore_errors=True)
+    DIRECTORY.mkdir(parents=True)
+
+    def rate(producers: int, partitions: int, mode: str, *flags: str) -> float:
+        data = DIRECTORY / "data"
+        broker = Broker(program, DIRECTORY / "broker.log", f"--data-dir={data}", f"--topic=load:{partitions}", *flags)
+        words = HERE / "python" / "timed_producers.py", broker.address, producers, partitions, mode, options.seconds
+        printed = subprocess.check_output([*python, *map(str, words)], text=True)
+        broker.crash()
+        shutil.rmtree(data)
+        return float(printed)
+
+    print(f"A sync takes {sync_ms():.2f} ms.\n")
+    print("| producers | partitions | records a second | without the sync | share that is left |")
+    print("| --- | --- | --- | --- | --- |")
+    for name, producers, partitions, mode in LOADS:
+        load = producers, partitions, mode
+        rounds = [(rate(*load), rate(*load, NO_FLUSHES)) for _ in range(options.rounds)]
+        synced, unsynced = (median(rates) for rates in zip(*rounds, strict=True))
+        print(f"| {name} | {partitions} | {synced:,.0f} | {unsynced:,.0f} | {synced / unsynced:.0%} |", flush=True)
+
+
+if __name__ == "__main__":
+    main()
