@@ -77,7 +77,8 @@ impl Partition {
 
     /// Unlinks the deleted segments, fsyncs the sealed ones, and applies `flush.ms`.
     pub(crate) fn flush(&self) -> io::Result<()> {
-        log::flush(&self.log).and(log::flush_if_overdue(&self.log))
+        let overdue = log::flush_if_overdue(&self.log);
+        log::flush(&self.log).and(overdue)
     }
 
     /// Locks the log, and brings its high watermark up to date.

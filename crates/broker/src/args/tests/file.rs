@@ -251,7 +251,7 @@ fn a_password_on_a_line_of_its_own_is_named_by_its_number() {
 fn the_arguments_of_kafka_server_start_are_accepted() {
     let line = "b server.properties --override num.partitions=4 --config num.partitions=5 \
                 --override node.id=8 --override num.partitions=6 --rack south";
-    let args = Args::load_with(line.split_whitespace(), Environment::default(), |path| {
+    let args = Args::load_with(line.split_whitespace(), &Environment::default(), |path| {
         assert_eq!(path.to_str(), Some("server.properties"));
         Ok(MEMBER.into())
     });

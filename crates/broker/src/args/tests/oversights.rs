@@ -14,7 +14,7 @@ fn refused(options: &str, variables: &[(&str, &str)], file: &str) -> Vec<String>
     let load = |more| {
         let line = format!("broker {options} {more}");
         let environment = variables.iter().copied().collect();
-        Args::load_with(line.split_whitespace(), environment, |_| Ok(file.into()))
+        Args::load_with(line.split_whitespace(), &environment, |_| Ok(file.into()))
     };
     let keys = |text: &str| -> Vec<String> {
         let errors = text.lines().filter_map(|it| it.strip_prefix("error: "));
