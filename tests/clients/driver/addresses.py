@@ -93,7 +93,7 @@ def on_ipv6(report: Report, machine: Machine, launcher: Launcher, kinds: list[Ki
 def start_broker(machine: Machine, broker: Path, address: str) -> str:
     file = machine.directory / "server.properties"
     file.write_text(f"listeners=PLAINTEXT://{address}\nadvertised.listeners=PLAINTEXT://{address}\n")
-    return listening(machine.start(broker, file))
+    return listening(machine.start(broker, file, "--in-memory"))
 
 
 def listening(server: Process) -> str:
