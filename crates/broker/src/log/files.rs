@@ -126,6 +126,8 @@ pub(super) struct Files {
     pub(super) unflushed_since: Option<Instant>,
     /// Whether the name of the folder is known to be durable.
     pub(super) is_name_synced: bool,
+    /// Whether the fsync of a batch has failed, and its removal is not known to be durable.
+    pub(super) has_doubtful_batch: bool,
     /// The offsets of the [`UNFLUSHED`] files.
     pub(super) sealed_ends: BTreeSet<i64>,
     /// Whether any file may differ from what a clean shutdown leaves.
@@ -147,6 +149,7 @@ impl Files {
             flushed_offset: 0,
             unflushed_since: None,
             is_name_synced: false,
+            has_doubtful_batch: false,
             sealed_ends: BTreeSet::new(),
             has_changed: false,
             has_stale_checkpoint: true,

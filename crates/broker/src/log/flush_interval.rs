@@ -4,7 +4,9 @@ use super::files::LOG;
 use super::{LocalLog, Log};
 use crate::storage::disk;
 use crate::sync::lock;
+use kafka_coordination::ErrorCode;
 use kafka_coordination::log::SegmentFile;
+use kafka_coordination::producer::BatchHeader;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -61,15 +63,27 @@ impl LocalLog {
             }
             return Ok(());
         }
-        if let Err(error) = self.sync_batches() {
-            // The batch is whole, so the next start would take it, though it is refused.
-            let _ = self.segments.undo_write().and_then(|()| self.sync_batches());
-            return Err(error);
-        }
+        let synced = self.sync_batches();
+        // The batch is whole, so the next start would take it, though it is refused.
+        let is_doubtful = synced.is_err()
+            && self.segments.undo_write().and_then(|()| self.sync_batches()).is_err();
         if let Some(files) = &mut self.files {
-            (files.flushed_offset, files.unflushed_since, files.is_name_synced) = (end, None, true);
+            files.has_doubtful_batch = is_doubtful;
+            if synced.is_ok() {
+                files.flushed_offset = end;
+                (files.unflushed_since, files.is_name_synced) = (None, true);
+            }
         }
-        Ok(())
+        synced
+    }
+
+    /// The error for a leader's append that has failed with `code`. A producer takes a storage error
+    /// for "not stored", and may use the sequences again. If a crash then kept the doubtful batch, its
+    /// next records would be acknowledged as duplicates, and lost.
+    pub(super) fn refusal(&self, header: &BatchHeader, code: ErrorCode) -> ErrorCode {
+        let has_sequences = header.base_sequence >= 0 && !self.resources.is_internal;
+        let is_doubtful = self.files.as_ref().is_some_and(|files| files.has_doubtful_batch);
+        if has_sequences && is_doubtful { ErrorCode::RequestTimedOut } else { code }
     }
 
     fn sync_batches(&self) -> io::Result<()> {

@@ -104,7 +104,10 @@ impl Log {
         self.update_producer_limit();
         let Self { state, local } = self;
         let written = write(state, &mut |batch| {
-            local.append(batch.parts(), batch.header(), &batch.into(), batch.log(), priority, now)
+            let header = batch.header();
+            let appended =
+                local.append(batch.parts(), header, &batch.into(), batch.log(), priority, now);
+            appended.map_err(|code| local.refusal(header, code))
         });
         self.update_usage();
         written

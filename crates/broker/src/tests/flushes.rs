@@ -6,13 +6,14 @@ use super::crash::Directory;
 use super::disk::offsets_after;
 use super::error_codes::KAFKA_STORAGE_ERROR;
 use super::groups::persistence::fetch_offset;
-use super::producers::new_producer;
+use super::producers::{new_producer, nth_batch};
 use super::share_state::{self, start};
 use super::transactional::TransactionalProducer;
 use super::transactions::{fetch_committed, read_committed_summary};
 use crate::scheduler;
 use crate::storage::Store;
 use crate::storage::disk::injection::{self, AFTER_FSYNC, Fault, Loss};
+use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::ShareStateOperation::Read;
 use std::cell::RefCell;
 use std::fs;
@@ -167,6 +168,27 @@ async fn after_a_failed_fsync_appends_are_refused_and_reads_are_served() {
         let copy = directory.copy_as_if_crashed("failed-append-copy").unwrap();
         injection::track_flushes(copy.path());
         assert_eq!(offsets_after(Loss::Data, &copy), (0, 1));
+    }
+}
+
+#[tokio::test]
+async fn a_producer_keeps_the_sequences_of_a_batch_that_a_crash_may_keep() {
+    // The write succeeds. If only the next operation fails, the batch is durably removed.
+    for (fault, successes, expected) in [
+        (Fault::FsyncIo, 0, [ErrorCode::RequestTimedOut.code(); 2]),
+        (Fault::NoSpace, 1, [KAFKA_STORAGE_ERROR, 0]),
+    ] {
+        let directory = Directory::new("doubtful-append").unwrap();
+        let (_test_broker, mut client) = start(&directory, "").await;
+        let topic = client.create("t", 1).await.unwrap();
+        let id = new_producer(&mut client).await.unwrap();
+        client.produce(&topic, 0, batch(&[1], 10).unwrap()).await.unwrap();
+        injection::schedule(fault, successes, 1);
+        for expected in expected {
+            let produced = client.produce(&topic, 0, nth_batch(id, 0, 0).unwrap()).await.unwrap();
+            assert_eq!(produced.0, expected, "{fault:?}");
+        }
+        injection::clear();
     }
 }
 

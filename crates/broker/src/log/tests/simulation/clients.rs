@@ -102,7 +102,11 @@ impl Leader<'_> {
         let last = self.history().window(batch.header.producer_id).next();
         // The retry of a forgotten batch is written like a new one. If the disk refuses it, the next
         // batch gets the same error, since these producers do not repeat the retry as real ones do.
-        let after_gap = [ErrorCode::OutOfOrderSequenceNumber, ErrorCode::KafkaStorageError];
+        let after_gap = [
+            ErrorCode::OutOfOrderSequenceNumber,
+            ErrorCode::KafkaStorageError,
+            ErrorCode::RequestTimedOut,
+        ];
         if after_gap.iter().any(|code| sent == Err(code.code()))
             && last.is_some_and(|it| !self.has(it))
         {
