@@ -24,6 +24,8 @@ fn a_client_that_knows_only_an_observer_sends_commands_and_changes_the_voters() 
     let (place, directory_id) = (&cluster.addresses[1], cluster.nodes[0].directory_id());
     let other: DynamicVoter = format!("1@{place}:{directory_id}").parse()?;
     assert_eq!(client.add_voter(&other).unwrap_err().kind(), ErrorKind::Rejected);
+    let mistyped: DynamicVoter = format!("9@{place}:{directory_id}").parse()?;
+    assert_eq!(client.remove_voter(&mistyped).unwrap_err().kind(), ErrorKind::Rejected);
     (0..2).try_for_each(|_| client.remove_voter(&cluster.nodes[0]))?;
     wait_until("the last voter leads", || leader(&nodes) == 1);
     assert_eq!(client.describe()?, (1, cluster.nodes[1..].to_vec()));
