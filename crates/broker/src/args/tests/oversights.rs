@@ -57,7 +57,7 @@ fn without_a_file_the_keys_of_a_file_are_refused() {
     for key in ["log.dirs", "listeners", "authorizer.class.name", "ssl.keystore.location"] {
         assert_eq!(refused(&format!("--in-memory --override {key}=a"), &[], ""), [key]);
     }
-    let others = "--in-memory --config num.io.threads=4 --config log.retention.hours=1";
+    let others = "--in-memory --config log.dir.failure.timeout.ms=4 --config log.retention.hours=1";
     assert_eq!(refused(others, &[], ""), [""; 0]);
     let with_file = "file --in-memory --override listeners=PLAINTEXT://127.0.0.1:0";
     assert_eq!(refused(with_file, &[], ""), [""; 0]);
