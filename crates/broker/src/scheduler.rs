@@ -77,7 +77,8 @@ impl Scheduler {
     /// after an error.
     pub(crate) async fn flush(&self) {
         let retry = Duration::from_millis(CHECKPOINT_INTERVAL_MS.unsigned_abs().into());
-        let mut deadline: Option<Instant> = None;
+        // A kill may have left sealed segments that are not fsynced.
+        let mut deadline = Some(Instant::now());
         loop {
             let left = deadline.map_or(retry, |it| it.saturating_duration_since(Instant::now()));
             let wakeup = self.logs.user_topic_resources.wakeups.flush.notified();

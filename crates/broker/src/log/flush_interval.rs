@@ -40,10 +40,15 @@ pub(crate) fn flush_if_overdue(log: &Mutex<Log>) -> io::Result<()> {
 }
 
 impl Log {
-    /// When `flush.ms` requires the next flush, if it requires one.
+    /// When the configs require a flush without a further append, if they require one.
     pub(crate) fn flush_deadline(&self) -> Option<Instant> {
-        let since = self.local.files.as_ref()?.unflushed_since?;
-        since.checked_add(self.local.config.flush_interval?)
+        let (files, config) = (self.local.files.as_ref()?, &self.local.config);
+        let since = files.unflushed_since?;
+        // The config was lowered, and the retries of these batches are acknowledged without an append.
+        if self.local.end() - files.flushed_until() >= config.flush_messages {
+            return Some(since);
+        }
+        since.checked_add(config.flush_interval?)
     }
 }
 

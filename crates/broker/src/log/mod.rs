@@ -127,6 +127,9 @@ impl Log {
 
     pub(crate) fn update_config(&mut self, config: LogConfig) {
         self.local.config = config;
+        if self.flush_deadline().is_some() {
+            self.local.resources.wakeups.flush.notify_one();
+        }
         self.update_usage();
     }
 

@@ -1,7 +1,7 @@
 //! What a single node fsyncs before its response, and the configs that change that.
 
 use super::client::batch;
-use super::configs::create_with;
+use super::configs::{SET, TOPIC_RESOURCE, alter, create_with};
 use super::crash::Directory;
 use super::disk::offsets_after;
 use super::error_codes::KAFKA_STORAGE_ERROR;
@@ -19,6 +19,7 @@ use std::cell::RefCell;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -144,6 +145,28 @@ async fn the_scheduler_wakes_for_flush_ms() {
         }
     };
     timeout(Duration::from_millis(4_900), flushed).await.unwrap();
+}
+
+/// The retry of an earlier batch is acknowledged without an append, which would flush it.
+#[tokio::test]
+async fn a_stricter_config_flushes_the_earlier_batches_at_once() {
+    for key in ["flush.messages", "flush.ms"] {
+        let directory = Directory::new("flush-stricter").unwrap();
+        injection::track_flushes(directory.path());
+        let (test_broker, mut client) = start(&directory, NO_FLUSHES).await;
+        let topic = client.create("t", 1).await.unwrap();
+        client.produce(&topic, 0, batch(&[1], 10).unwrap()).await.unwrap();
+        let mut wakeup =
+            pin!(test_broker.broker.logs.user_topic_resources.wakeups.flush.notified());
+        assert!(!wakeup.as_mut().enable());
+
+        let changes = [(key, SET, Some("1"))];
+        assert_eq!(alter(&mut client, 1, (TOPIC_RESOURCE, "t"), &changes, false).await.unwrap(), 0);
+        assert!(wakeup.as_mut().enable(), "{key}");
+        sleep(Duration::from_millis(2)).await;
+        scheduler::flush_logs(&test_broker.broker.topics());
+        assert_eq!(offsets_after(Loss::DataAndNames, &directory), (0, 1), "{key}");
+    }
 }
 
 #[tokio::test]
