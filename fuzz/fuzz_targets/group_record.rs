@@ -14,14 +14,6 @@ mod fixture;
 #[path = "../../examples/stored_groups/store.rs"]
 mod store;
 
-mod groups {
-    /// The fixture's compiler. Here a regular expression matches the topics that begin with it.
-    pub(crate) fn compile(regex: &str) -> Option<kafka_coordination::wire::dispatch::IdMatcher> {
-        let prefix = regex.to_owned();
-        Some(Box::new(move |name| name.starts_with(&prefix)))
-    }
-}
-
 use kafka_coordination::group::protocol::{Assignment, Subscription, subscribed_topics};
 use kafka_coordination::group::streams::configure;
 use kafka_coordination::group_record::{
