@@ -285,7 +285,12 @@ impl World {
             // Kafka's refuses a batch that starts below the end of its log, unless that is empty.
             let is_refused = !before[index].is_empty()
                 && batches().next().is_some_and(|it| it.header().base_offset < before[index].end);
-            let is_appended = !is_refused && self.nodes[node].is_sound();
+            // Ours drops a tail that it cannot verify, and fetches these batches again. It has not
+            // acknowledged them, so that equals a lost response, which Kafka's can have too.
+            let drops_tail = !before[index].is_empty()
+                && before[index].end == data.log_start_offset
+                && self.nodes[node].offsets(index).is_empty();
+            let is_appended = !is_refused && !drops_tail && self.nodes[node].is_sound();
             if let Some(last) = batches().last().filter(|_| is_appended) {
                 let replicas = &mut self.topics[index].as_mut().unwrap().replicas;
                 let end = last.header().last_offset() + 1;
