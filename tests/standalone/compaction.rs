@@ -501,7 +501,8 @@ fn steady_retention_does_not_end_each_round_that_outlasts_a_check() {
 #[test]
 fn a_round_reads_each_batch_twice_and_none_of_an_open_transaction() {
     let mut host = start(quick_config(), &EAGER);
-    update(&mut host, &["a=1", "a=2", "b=1"]);
+    // The last of these directly precedes the transaction, and so waits for its end.
+    update(&mut host, &["a=1", "a=2", "b=1", "c=1"]);
     let producer = host.start_producer(Some("open"));
     host.produce_as(producer, 0, "new").unwrap();
     host.requests.clear();

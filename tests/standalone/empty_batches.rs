@@ -110,16 +110,30 @@ fn the_last_batch_before_an_open_transaction_keeps_its_records_without_a_key() {
 }
 
 #[test]
-fn an_aborted_batch_loses_its_records_also_as_the_last_before_an_open_transaction() {
-    let mut host = Host::new(quick_config());
-    host.add_topic("orders", 1, &EAGER);
-    update(&mut host, &["a=1", "a=2"]);
-    let [mut aborted, open] = ["aborted", "open"].map(|id| host.start_producer(Some(id)));
-    host.produce_as(aborted, 0, "aborted").unwrap();
-    host.produce_as(open, 0, "open").unwrap();
-    host.end_transaction(&mut aborted, false);
-    host.advance(3 * CHECK_INTERVAL_MS);
-    assert_eq!(read(&mut host), ["1 a=2"]);
-    let stored = headers(&mut host, fetch("orders", &[(0, 0)]));
-    assert!(!stored.contains(&(2, 1)), "{stored:?}");
+fn an_aborted_batch_before_an_open_transaction_stays_whole_and_hidden_until_that_ends() {
+    for aborted_batches in [1, 2] {
+        let mut host = Host::new(quick_config());
+        host.add_topic("orders", 1, &EAGER);
+        update(&mut host, &["a=1", "a=2"]);
+        let [mut aborted, mut open] = ["aborted", "open"].map(|id| host.start_producer(Some(id)));
+        for sequence in 0..aborted_batches {
+            host.produce_as(aborted, sequence, "aborted").unwrap();
+        }
+        let last_stable_offset = host.produce_as(open, 0, "open").unwrap();
+        host.end_transaction(&mut aborted, false);
+        host.advance(3 * CHECK_INTERVAL_MS);
+        let whole = (last_stable_offset - 1, 1);
+        for _ in 0..2 {
+            assert_eq!(read(&mut host), ["1 a=2"]);
+            let request = fetch("orders", &[(0, 0)]).with_isolation_level(1);
+            assert_eq!(headers(&mut host, request), [(1, 1), whole]);
+            host.reload();
+        }
+
+        host.end_transaction(&mut open, true);
+        host.advance(REST_MS);
+        assert_eq!(host.read_committed("orders", 0), ["2", "open"]);
+        let stored = headers(&mut host, fetch("orders", &[(0, 0)]));
+        assert!(!stored.contains(&whole), "{stored:?}");
+    }
 }
