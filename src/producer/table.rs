@@ -12,10 +12,6 @@ use crate::slab::existing;
 /// The timestamp of a producer that cannot expire, because it has an open transaction.
 pub(super) const NEVER_EXPIRES: i64 = i64::MAX;
 
-/// How many producers a load stores before it indexes them. Their slots fit into the first-level
-/// cache.
-const LOAD_CHUNK: u32 = 128;
-
 /// The producers, stored densely in an array. A slot is an index into that array, 0 to n - 1.
 ///
 /// With many producers, cache misses dominate the cost of an append: one cache line of the index,
@@ -64,16 +60,16 @@ impl ProducerTable {
         mut next: impl FnMut() -> Option<(i64, ProducerEntry, i64)>,
     ) -> Option<Self> {
         let mut table = Self::with_capacity(count as usize, seed);
-        for start in (0..count).step_by(LOAD_CHUNK as usize) {
-            let chunk = start..count.min(start.saturating_add(LOAD_CHUNK));
-            for _ in chunk.clone() {
-                let (producer_id, entry, timestamp) = next()?;
-                table.push(producer_id, &entry, timestamp);
-            }
-            // In a loop of their own, the cache misses of a large index overlap.
-            for slot in chunk {
-                table.try_index(existing(table.id(slot))?, slot).then_some(())?;
-            }
+        let mut hashes = Vec::with_capacity(count as usize);
+        for _ in 0..count {
+            let (producer_id, entry, timestamp) = next()?;
+            table.push(producer_id, &entry, timestamp);
+            hashes.push(table.hash(producer_id));
+        }
+        // Between the writes of the slots, a large index would not stay in the cache.
+        let id = |slot: u32| table.slots.get(slot as usize).map(|it| it.id);
+        for (slot, hash) in (0..).zip(hashes) {
+            table.index.try_insert(hash, slot, |other| id(other) == id(slot)).then_some(())?;
         }
         Some(table)
     }
@@ -146,19 +142,13 @@ impl ProducerTable {
         entry: &ProducerEntry,
         timestamp: i64,
     ) -> bool {
-        let is_new = self.try_index(producer_id, as_slot(self.len()));
+        let (hash, slots) = (self.hash(producer_id), &self.slots);
+        let matches = |other| slots.get(other as usize).is_some_and(|it| it.id == producer_id);
+        let is_new = self.index.try_insert(hash, as_slot(self.timestamps.len()), matches);
         if is_new {
             self.push(producer_id, entry, timestamp);
         }
         is_new
-    }
-
-    /// Adds a slot to the index. Returns `false` if another slot there has this id.
-    #[inline(always)]
-    fn try_index(&mut self, producer_id: i64, slot: u32) -> bool {
-        let (hash, slots) = (self.hash(producer_id), &self.slots);
-        let matches = |other| slots.get(other as usize).is_some_and(|it| it.id == producer_id);
-        self.index.try_insert(hash, slot, matches)
     }
 
     /// Fills the next slot, and leaves the index to the caller.
@@ -371,7 +361,7 @@ mod tests {
             let mut ids = (0..distinct).cycle();
             ProducerTable::try_from_fn(count, 7, || Some((ids.next()?, ProducerEntry::UNKNOWN, 5)))
         };
-        for count in [0, 1, LOAD_CHUNK, LOAD_CHUNK + 1, 3 * LOAD_CHUNK - 1] {
+        for count in [0, 1, 128, 5_000] {
             let table = load(count, count.into()).unwrap();
             table.check();
             assert_eq!(table.slots(), 0..count);
