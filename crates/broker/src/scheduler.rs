@@ -68,9 +68,9 @@ impl Scheduler {
         }
     }
 
-    async fn run_blocking(&self, task: fn(&Self)) {
+    async fn run_blocking<T: Send + 'static>(&self, task: fn(&Self) -> T) -> Option<T> {
         let scheduler = self.clone();
-        propagate_panic(spawn_blocking(move || task(&scheduler)).await);
+        propagate_panic(spawn_blocking(move || task(&scheduler)).await)
     }
 
     /// Flushes the logs when a segment is sealed or deleted, or `flush.ms` has passed, and retries
@@ -83,15 +83,12 @@ impl Scheduler {
             let left = deadline.map_or(retry, |it| it.saturating_duration_since(Instant::now()));
             let wakeup = self.logs.user_topic_resources.wakeups.flush.notified();
             let _ = timeout(left.min(retry), wakeup).await;
-            let topics = self.cache.topics();
-            let flushed = spawn_blocking(move || {
+            let flushed = self.run_blocking(|it| {
+                let topics = it.cache.topics();
                 flush_logs(&topics);
                 topics.replicas().filter_map(|it| it.log().flush_deadline()).min()
             });
-            deadline = flushed.await.unwrap_or_else(|error| {
-                propagate_panic(Err(error));
-                None
-            });
+            deadline = flushed.await.flatten();
             sleep(FLUSH_PAUSE).await;
         }
     }

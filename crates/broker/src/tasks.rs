@@ -58,7 +58,9 @@ impl Tasks {
         loop {
             tokio::select! {
                 Some(task) = queue.recv() => drop(running.spawn(task)),
-                Some(ended) = running.join_next() => propagate_panic(ended),
+                Some(ended) = running.join_next() => {
+                    propagate_panic(ended);
+                }
             }
         }
     }
@@ -71,10 +73,11 @@ pub(crate) fn runtime_builder() -> Builder {
     builder
 }
 
-/// Continues the panic of a task that has ended. A task that was aborted is no error.
-pub(crate) fn propagate_panic(ended: Result<(), JoinError>) {
-    if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
-        panic::resume_unwind(panic);
+/// Continues the panic of a task that has ended, or returns its value. A task that was aborted has none.
+pub(crate) fn propagate_panic<T>(ended: Result<T, JoinError>) -> Option<T> {
+    match ended.map_err(JoinError::try_into_panic) {
+        Err(Ok(panic)) => panic::resume_unwind(panic),
+        ended => ended.ok(),
     }
 }
 

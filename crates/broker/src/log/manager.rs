@@ -276,7 +276,7 @@ impl LogManager {
                     sleep(DELETION_RETRY).await;
                     store.has_removals.notify_one();
                 }
-                ended => propagate_panic(ended.map(drop)),
+                ended => _ = propagate_panic(ended),
             }
         }
     }

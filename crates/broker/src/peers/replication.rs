@@ -70,7 +70,9 @@ impl Replicator {
         tasks.spawn(self.clone().run_refetches());
         loop {
             let request = self.replicas.next_request().await;
-            std::iter::from_fn(|| tasks.try_join_next()).for_each(propagate_panic);
+            while let Some(ended) = tasks.try_join_next() {
+                propagate_panic(ended);
+            }
             let mut spawn = |id| LeaderTasks::spawn(&self, id, &mut tasks);
             match request {
                 ReplicationEffect::Fetch { leader_id: id } => {
