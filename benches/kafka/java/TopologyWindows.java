@@ -24,7 +24,8 @@ public class TopologyWindows {
         ids = new String[size];
         for (int group = 0; group < size; group++) {
             ids[group] = String.format("application-%09d", group);
-            windows.armIfNotActive(ids[group], EPOCH);
+            // A request never has the stored string itself, whose bytes the map would not have to compare.
+            windows.armIfNotActive(new String(ids[group].toCharArray()), EPOCH);
         }
     }
 
