@@ -1,4 +1,4 @@
-//! The code of "Streams groups" in `docs/broker-layer.md`, and a use of `reconcile_descriptions`.
+//! The plugin calls of a host, for "Streams groups" in `docs/broker-layer.md`.
 
 use kafka_coordination::broker::{GroupShard, PluginCall};
 use kafka_coordination::group::GroupEnv;
