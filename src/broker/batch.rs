@@ -13,11 +13,9 @@ use crate::codec::{
 };
 use crate::error_code::ErrorCode;
 use crate::producer::{Content, ProducerAppendError, VerificationError};
-use crate::time::Timestamp;
 use crate::topic::TopicPartition;
 
-/// Why a batch is not appended to a [`PartitionLog`]. Nothing has changed, except that the log
-/// remembers a [refusal](crate::producer#refusals).
+/// Why a batch is not appended to a [`PartitionLog`]. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum LogError {
@@ -168,8 +166,6 @@ pub struct LogBatch<'a> {
     pub(super) content: Content,
     /// Whether a client has written the batch, and not a coordinator.
     pub(super) is_produced: bool,
-    /// The time of the append.
-    pub(super) now: Timestamp,
     pub(super) log: &'a PartitionLog,
 }
 

@@ -9,9 +9,8 @@ use super::commit::Appended;
 use super::log::{PartitionLog, data_content};
 use super::pending_write::{NOT_STORED, WriteClaim};
 use super::validation::ValidBatch;
-use crate::codec::BatchHeader;
 use crate::error_code::ErrorCode;
-use crate::producer::{Append, ProducerVerdict};
+use crate::producer::{Append, Attempt, ProducerVerdict};
 use crate::time::Timestamp;
 
 /// The result of each batch, with the host's value for it.
@@ -35,18 +34,13 @@ type Results<T> = Vec<(T, Result<Appended, LogError>)>;
 /// | only some, or that is not known | [`abandon`](Self::abandon), or drop this value |
 ///
 /// In the last case, and if `written` fails, the log [needs recovery](PartitionLog::needs_recovery).
-/// Whenever a log is replaced, close the connections of the partition's producers, and **discard the
-/// batches that wait for the next write**: the new log would store them ahead of the lost ones. Do
-/// the same after an error that is
-/// [`TooManyRefusals`](crate::producer::ProducerAppendError::TooManyRefusals). A host whose connections
-/// each have a `wire::dispatch::ProduceOrder` need not.
 ///
 /// The log serves fetches during a write. A [marker](PartitionLog::begin_marker_write) takes a write
 /// of its own, so give it a turn between two of these.
 ///
 /// ```
 /// use kafka_coordination::broker::{CombinedWrite, LogValidator, PartitionLog};
-/// use kafka_coordination::producer::{BatchHeader, encode_records};
+/// use kafka_coordination::producer::{BatchHeader, ProducerConnection, encode_records};
 /// use kafka_coordination::{Timestamp, TopicPartition};
 ///
 /// let mut log = PartitionLog::new(TopicPartition::new("orders", 0), Default::default());
@@ -57,11 +51,18 @@ type Results<T> = Vec<(T, Result<Appended, LogError>)>;
 ///     let header = BatchHeader { producer_id: 7, producer_epoch: 0, base_sequence, ..header };
 ///     encode_records(header, [(&b"key"[..], None)])
 /// };
-/// let (first, second) = (encode(0)?, encode(1)?);
-/// let first = LogValidator::default().validate(&first, 12, now, &mut |_, _| None)?;
-/// let second = LogValidator::default().validate(&second, 12, now, &mut |_, _| None)?;
+/// let mut connection = ProducerConnection::new();
+/// let requests = [("first", encode(0)?), ("second", encode(1)?), ("retry", encode(0)?)];
+/// let mut arrived = Vec::new();
+/// for (request, records) in &requests {
+///     let client = connection.check("orders", 0, records.clone())?;
+///     let batch = LogValidator::default().validate(records, 12, now, &mut |_, _| None)?;
+///     arrived.push((*request, batch, client));
+/// }
 ///
-/// let waiting = [("first", &first, None), ("second", &second, None), ("retry", &first, None)];
+/// let waiting = arrived.iter_mut().map(|(request, batch, client)| {
+///     ((*request, client.take_receipt()), &*batch, client.attempt(), None)
+/// });
 /// let (mut results, write) = CombinedWrite::begin(&mut log, waiting, now);
 /// if let Some(write) = write {
 ///     assert_eq!(write.batches().len(), 2);
@@ -69,8 +70,9 @@ type Results<T> = Vec<(T, Result<Appended, LogError>)>;
 ///     results.extend(write.written(&mut log, 500..502, now));
 /// }
 /// let mut responses = Vec::new();
-/// for (request, result) in results {
+/// for ((request, receipt), result) in results {
 ///     responses.push((request, result?.offsets.start));
+///     receipt.confirm();
 /// }
 /// assert_eq!(responses, [("first", 500), ("second", 501), ("retry", 500)]);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -84,7 +86,6 @@ pub struct CombinedWrite<T> {
     /// The provisional offsets of `batches`.
     offsets: Range<i64>,
     waiting: Vec<(T, Provisional)>,
-    began: Timestamp,
 }
 
 impl<T> CombinedWrite<T> {
@@ -103,13 +104,13 @@ impl<T> CombinedWrite<T> {
     #[must_use = "a log whose write is dropped needs recovery"]
     pub fn begin<'a>(
         log: &mut PartitionLog,
-        batches: impl IntoIterator<Item = (T, &'a ValidBatch<'a>, Option<Admitted>)>,
+        batches: impl IntoIterator<Item = (T, &'a ValidBatch<'a>, Attempt, Option<Admitted>)>,
         now: Timestamp,
     ) -> (Results<T>, Option<Self>) {
         let mut builder = WriteBuilder::new(log, now);
         let mut results = Vec::new();
-        for (request, batch, admitted) in batches {
-            match builder.check(log, batch, admitted) {
+        for (request, batch, attempt, admitted) in batches {
+            match builder.check(log, batch, attempt, admitted) {
                 Ok(Checked::Provisional(result)) => builder.wait(request, result),
                 Ok(Checked::Duplicate(appended)) => results.push((request, Ok(appended))),
                 Err(error) => results.push((request, Err(error))),
@@ -174,17 +175,11 @@ impl<T> CombinedWrite<T> {
 
     /// Reports that no batch is in the storage, or ever will be, as
     /// [`PendingWrite::refused`](super::PendingWrite::refused). Returns the remaining results, which
-    /// have the code `KAFKA_STORAGE_ERROR`. O(batches × log refusals), and
-    /// O(refusals) for each batch beyond [their limit](crate::producer#refusals).
+    /// have the code `KAFKA_STORAGE_ERROR`. O(batches).
     #[must_use = "the requests wait for their results"]
     pub fn refused(self, log: &mut PartitionLog) -> Results<T> {
-        let is_released = self.claim.release(log);
-        let results = self.waiting.into_iter().map(|(request, Provisional { header, .. })| {
-            let error =
-                if is_released { log.refused(&header, NOT_STORED, self.began) } else { NOT_STORED };
-            (request, Err(error))
-        });
-        results.collect()
+        self.claim.release(log);
+        self.waiting.into_iter().map(|(request, _)| (request, Err(NOT_STORED))).collect()
     }
 
     /// Drops a write whose outcome is unknown. Returns the values of the batches that have no
@@ -202,14 +197,11 @@ impl<T> CombinedWrite<T> {
 
 /// What a batch gets if the write is stored at its provisional offsets.
 #[derive(Debug)]
-pub(crate) struct Provisional {
-    header: BatchHeader,
-    result: Result<Appended, LogError>,
-}
+pub(crate) struct Provisional(Result<Appended, LogError>);
 
 impl Provisional {
     fn shifted(self, shift: i64) -> Result<Appended, LogError> {
-        let appended = self.result?;
+        let appended = self.0?;
         let offsets = appended.offsets.start + shift..appended.offsets.end + shift;
         Ok(Appended { offsets, ..appended })
     }
@@ -245,15 +237,15 @@ impl<T> WriteBuilder<T> {
         &self.append
     }
 
-    /// Adds a batch to the write, if it is new. The log remembers a refusal.
+    /// Adds a batch to the write, if it is new.
     pub(crate) fn check(
         &mut self,
         log: &mut PartitionLog,
         batch: &ValidBatch<'_>,
+        attempt: Attempt,
         admitted: Option<Admitted>,
     ) -> Result<Checked, LogError> {
-        let header = *batch.header();
-        let result = match self.push(log, batch, admitted) {
+        let result = match self.push(log, batch, attempt, admitted) {
             Ok(appended) if appended.offsets.start < log.end_offset => {
                 return Ok(Checked::Duplicate(appended));
             }
@@ -261,19 +253,20 @@ impl<T> WriteBuilder<T> {
             // stored. librdkafka would also start a new epoch after it, and repeat that batch.
             Err(error)
                 if error.code().is_retriable()
-                    || self.append.staged_entry(header.producer_id).is_none() =>
+                    || self.append.staged_entry(batch.header().producer_id).is_none() =>
             {
-                return Err(log.refused(&header, error, self.now));
+                return Err(error);
             }
             result => result,
         };
-        Ok(Checked::Provisional(Provisional { header, result }))
+        Ok(Checked::Provisional(Provisional(result)))
     }
 
     fn push(
         &mut self,
         log: &mut PartitionLog,
         batch: &ValidBatch<'_>,
+        attempt: Attempt,
         admitted: Option<Admitted>,
     ) -> Result<Appended, LogError> {
         log.check_takes_assigned_offsets()?;
@@ -286,16 +279,14 @@ impl<T> WriteBuilder<T> {
         let (mut header, records) = batch.appended_at(now);
         let content = data_content(&header.fields);
         log.producers.check_room(&self.append, header.fields.producer_id)?;
-        self.append.set_guard(log.batch_guard(admitted, &header.fields));
-        let verdict = log.check_as_leader(&mut self.append, &mut header, records, content, now)?;
+        self.append.set_client(attempt, log.batch_guard(admitted, &header.fields));
+        let verdict = log.check_as_leader(&mut self.append, &mut header, records, content)?;
         log.commit_replayed();
         if let ProducerVerdict::Duplicate(original) = verdict {
             return Ok(log.duplicate(&header.fields, &original));
         }
-        log.producers.forget_staged_refusals(&self.append, header.fields.producer_id);
         let buffer = batch.buffer;
-        let batch =
-            LogBatch { header: &header, records, buffer, content, is_produced: true, now, log };
+        let batch = LogBatch { header: &header, records, buffer, content, is_produced: true, log };
         self.batches.push(OwnedBatch::new(&batch));
         Ok(log.appended(batch.offsets(), header.fields.max_timestamp, false))
     }
@@ -306,8 +297,8 @@ impl<T> WriteBuilder<T> {
 
     /// `None` if no batch is new. Then nothing waits either.
     pub(crate) fn finish(self, log: &mut PartitionLog) -> Option<CombinedWrite<T>> {
-        let Self { append, batches, waiting, now } = self;
+        let Self { append, batches, waiting, .. } = self;
         let offsets = log.end_offset..append.end_offset()?;
-        Some(CombinedWrite { claim: WriteClaim::new(log), batches, offsets, waiting, began: now })
+        Some(CombinedWrite { claim: WriteClaim::new(log), batches, offsets, waiting })
     }
 }

@@ -12,12 +12,12 @@ use super::validation::ValidBatch;
 use crate::codec::BatchHeader;
 use crate::error_code::ErrorCode;
 use crate::events::error;
-use crate::producer::{Content, Origin};
+use crate::producer::{Attempt, Content, Origin};
 use crate::time::Timestamp;
 use crate::transaction::TransactionMarker;
 
 /// The error of a batch whose write is refused.
-pub(super) const NOT_STORED: LogError = LogError::Storage { code: ErrorCode::KafkaStorageError };
+pub(crate) const NOT_STORED: LogError = LogError::Storage { code: ErrorCode::KafkaStorageError };
 
 /// The result of [`PartitionLog::begin_write`].
 #[derive(Debug)]
@@ -41,28 +41,29 @@ pub enum WriteStart {
 /// If the outcome of the write is unknown, drop this value, as a cancelled future does. Respond to a
 /// `Produce` with `REQUEST_TIMED_OUT`, from which clients learn that the batch may be stored. The log then
 /// [needs recovery](PartitionLog::needs_recovery), and refuses all appends. Recover it once the
-/// write can no longer reach the storage. If the batch is there, its retry is a duplicate. The new
-/// log knows neither of the write nor of the old log's [refusals](crate::producer#refusals). So close
-/// the connections of the partition's producers, unless each has a `wire::dispatch::ProduceOrder`.
+/// write can no longer reach the storage. If the batch is there, its retry is a duplicate.
 ///
 /// The coordinators assign their offsets themselves, so their logs cannot be written in this way.
 ///
 /// ```
 /// use kafka_coordination::broker::{LogValidator, PartitionLog, WriteStart};
-/// use kafka_coordination::producer::{BatchHeader, encode_records};
+/// use kafka_coordination::producer::{BatchHeader, ProducerConnection, encode_records};
 /// use kafka_coordination::{Timestamp, TopicPartition};
 ///
 /// let mut log = PartitionLog::new(TopicPartition::new("orders", 0), Default::default());
 /// log.set_leader_epoch(Some(0));
 /// let now = Timestamp::from_millis(1_700_000_000_000);
 /// let records = encode_records(BatchHeader::new(now), [(&b"key"[..], None)])?;
+/// let mut connection = ProducerConnection::new();
+/// let mut client = connection.check("orders", 0, records.clone())?;
 /// let batch = LogValidator::default().validate(&records, 12, now, &mut |_, _| None)?;
 ///
-/// let appended = match log.begin_write(&batch, None, now)? {
+/// let appended = match log.begin_write(&batch, client.attempt(), None, now)? {
 ///     WriteStart::Duplicate(appended) => appended,
 ///     // The host awaits its storage here, which puts the batch at offset 500.
 ///     WriteStart::New(write) => write.written(&mut log, 500, now)?,
 /// };
+/// client.take_receipt().confirm();
 /// assert_eq!((appended.offsets, log.high_watermark()), (500..501, 501));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -72,7 +73,6 @@ pub struct PendingWrite {
     claim: WriteClaim,
     batch: OwnedBatch,
     content: Content,
-    began: Timestamp,
     marker: Option<Box<TransactionMarker>>,
 }
 
@@ -110,18 +110,9 @@ impl PendingWrite {
     }
 
     /// Reports that the batch is not in the storage, and never will be. After a timeout or a lost
-    /// connection that is not known: drop the write instead. The producer's later batches get
-    /// `KAFKA_STORAGE_ERROR` [until this one is stored](crate::producer#refusals). O(log refusals).
+    /// connection that is not known: drop the write instead. Respond with `KAFKA_STORAGE_ERROR`. O(1).
     pub fn refused(self, log: &mut PartitionLog) {
-        self.into_refusal(log);
-    }
-
-    /// Like [`refused`](Self::refused). Returns the error for the response.
-    pub(crate) fn into_refusal(self, log: &mut PartitionLog) -> LogError {
-        if !self.claim.release(log) {
-            return NOT_STORED;
-        }
-        log.refused(self.batch.header(), NOT_STORED, self.began)
+        self.claim.release(log);
     }
 }
 
@@ -149,13 +140,11 @@ impl WriteClaim {
         matches!(&log.writes, Writes::Pending(it) if it.as_ptr() == Arc::as_ptr(&self.token))
     }
 
-    /// Ends a write that has stored nothing. Returns false if it is not this log's.
-    pub(super) fn release(self, log: &mut PartitionLog) -> bool {
-        let is_held = self.is_held_in(log);
-        if is_held {
+    /// Ends a write that has stored nothing, if it is this log's.
+    pub(super) fn release(self, log: &mut PartitionLog) {
+        if self.is_held_in(log) {
             log.writes = Writes::Direct;
         }
-        is_held
     }
 }
 
@@ -174,11 +163,11 @@ impl PartitionLog {
     pub fn begin_write(
         &mut self,
         batch: &ValidBatch<'_>,
+        attempt: Attempt,
         admitted: Option<Admitted>,
         now: Timestamp,
     ) -> Result<WriteStart, LogError> {
-        let start = self.begin(|log, store| log.append_produced(batch, admitted, now, store));
-        start.map_err(|error| self.refused(batch.header(), error, now))
+        self.begin(|log, store| log.append(batch, attempt, admitted, now, store))
     }
 
     /// Like [`begin_write`](Self::begin_write), for [a marker](Self::append_marker).
@@ -204,17 +193,17 @@ impl PartitionLog {
         self.check_takes_assigned_offsets()?;
         let mut checked = None;
         let result = append(self, &mut |batch| {
-            checked = Some((OwnedBatch::new(batch), batch.content, batch.now));
+            checked = Some((OwnedBatch::new(batch), batch.content));
             Err(ErrorCode::KafkaStorageError)
         });
         if checked.is_some() || result.is_ok() {
             self.commit_replayed();
         }
-        let Some((batch, content, began)) = checked else {
+        let Some((batch, content)) = checked else {
             return result.map(WriteStart::Duplicate);
         };
         let claim = WriteClaim::new(self);
-        Ok(WriteStart::New(PendingWrite { claim, batch, content, began, marker: None }))
+        Ok(WriteStart::New(PendingWrite { claim, batch, content, marker: None }))
     }
 
     pub(super) const fn check_takes_assigned_offsets(&self) -> Result<(), LogError> {

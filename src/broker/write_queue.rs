@@ -10,9 +10,7 @@ use super::identity::LogId;
 use super::log::PartitionLog;
 use crate::error_code::ErrorCode;
 use crate::events::{error, warn};
-use crate::producer::{BatchSequence, Refusal, Refusals};
 use crate::sort::sort_by;
-use crate::time::Timestamp;
 use crate::topic::TopicPartition;
 
 /// The batches that wait for asynchronous storage, such as an object store. One queue serves any
@@ -53,7 +51,7 @@ use crate::topic::TopicPartition;
 ///
 /// ```
 /// use kafka_coordination::broker::{LogValidator, PartitionLog, WriteQueue};
-/// use kafka_coordination::producer::{BatchHeader, encode_records};
+/// use kafka_coordination::producer::{BatchHeader, ProducerConnection, encode_records};
 /// use kafka_coordination::{Timestamp, TopicPartition};
 ///
 /// let mut queue = WriteQueue::new(64 << 20);
@@ -62,8 +60,10 @@ use crate::topic::TopicPartition;
 ///
 /// let now = Timestamp::from_millis(1_700_000_000_000);
 /// let records = encode_records(BatchHeader::new(now), [(&b"key"[..], None)])?;
+/// let mut connection = ProducerConnection::new();
+/// let mut client = connection.check("orders", 0, records.clone())?;
 /// let batch = LogValidator::default().validate(&records, 12, now, &mut |_, _| None)?;
-/// let appended = log.append(&batch, None, now, |batch| queue.push(batch))?;
+/// let appended = log.append(&batch, client.attempt(), None, now, |batch| queue.push(batch))?;
 /// assert_eq!(appended.poll(&log), None);
 ///
 /// let write = queue.next_write(8 << 20).unwrap();
@@ -74,6 +74,7 @@ use crate::topic::TopicPartition;
 ///     update.apply(&mut log);
 /// }
 /// assert_eq!(appended.poll(&log), Some(Ok(())));
+/// client.take_receipt().confirm();
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug)]
@@ -113,11 +114,6 @@ struct OpenLog {
     /// The end of the partition's batches that were ever discarded.
     discarded_end_offset: i64,
     state: LogState,
-    /// The producers' batches above `stored_offset`, with their end offsets and append times. If they
-    /// are discarded, the next log takes them for refused.
-    uncommitted: VecDeque<(i64, BatchSequence, Timestamp)>,
-    /// The batches that the full queue has refused, by producer id. The next log takes them over.
-    refused: Refusals,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,27 +128,6 @@ enum LogState {
 impl OpenLog {
     const fn has_uncommitted(&self) -> bool {
         self.stored_offset < self.end_offset
-    }
-
-    /// Refuses a batch for which the queue has no room.
-    fn refuse(&mut self, batch: &LogBatch<'_>) -> ErrorCode {
-        let code = ErrorCode::NotEnoughReplicas;
-        if let Some(sequence) = BatchSequence::of_header(batch.header())
-            && let Some(refusal) = Refusal::new(sequence, code, batch.now)
-        {
-            // Without room here the log has none either, and closes the connection.
-            self.refused.try_insert(refusal, batch.now);
-        }
-        code
-    }
-
-    /// Keeps later batches from overtaking, in the next log, those that this one has not stored.
-    fn pass_refusals_to(self, log: &mut PartitionLog) {
-        log.producers.inherit_refusals(self.refused);
-        for (_, batch, appended) in self.uncommitted {
-            // Beyond its limit, the log holds back each batch that may follow a gap.
-            let _ = log.producers.remember_refusal(batch, ErrorCode::NotLeaderOrFollower, appended);
-        }
     }
 }
 
@@ -304,14 +279,9 @@ impl WriteQueue {
             end_offset,
             discarded_end_offset,
             state: LogState::Open,
-            uncommitted: VecDeque::new(),
-            refused: Refusals::default(),
         };
         log.stored_batches.set_discarded(discarded_end_offset);
-        let previous = self.logs.insert(log.partition().clone(), open);
-        if let Some(previous) = previous {
-            previous.pass_refusals_to(log);
-        }
+        self.logs.insert(log.partition().clone(), open);
         log.raise_high_watermark(end_offset);
         log.set_leader_epoch(Some(leader_epoch));
         (log.writes, log.has_gap) = (Writes::Queued, false);
@@ -358,11 +328,7 @@ impl WriteQueue {
         }
         let bytes = self.size.of_kind(batch.is_produced);
         if *bytes >= self.max_bytes {
-            return Err(open.refuse(batch));
-        }
-        if let Some(sequence) = BatchSequence::of_header(batch.header()) {
-            open.refused.settle(sequence);
-            open.uncommitted.push_back((offsets.end, sequence, batch.now));
+            return Err(ErrorCode::NotEnoughReplicas);
         }
         let batch = OwnedBatch::new(batch);
         *bytes += batch.size_bytes();
@@ -461,8 +427,7 @@ impl WriteQueue {
     ///
     /// Before these logs are recovered, fence the storage as against a former owner: no discarded
     /// write may appear after the recovery has read. The recovery may include discarded writes, up
-    /// to the first that is missing. No later one may be replayed, then or ever. A log that is then
-    /// opened in this queue takes the batches that it lacks for [refused](crate::producer#refusals).
+    /// to the first that is missing. No later one may be replayed, then or ever.
     ///
     /// If a fetch reads a discarded batch in place of a later one, it gets `KAFKA_STORAGE_ERROR`.
     /// Within one leader epoch that is noticed only for the first 1,024 batches after the recovery,
@@ -486,7 +451,6 @@ impl WriteQueue {
     fn commit(&mut self, partition: TopicPartition, offset: i64) -> Option<QueueUpdate> {
         let open = self.logs.get_mut(&partition)?;
         open.stored_offset = offset;
-        open.uncommitted.drain(..open.uncommitted.partition_point(|it| it.0 <= offset));
         let log = open.id.clone();
         if open.state == LogState::Closing && offset == open.end_offset {
             self.logs.remove(&partition);

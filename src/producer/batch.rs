@@ -2,6 +2,7 @@
 
 use core::cmp::Ordering;
 
+use super::attempt::Attempt;
 use crate::codec::{
     BATCH_HEADER_SIZE, BatchHeader, CONTROL_TYPE_ABORT, CONTROL_TYPE_COMMIT, FixedWriter, Record,
     RecordBatch, RecordBatchError, reader_after_version, set_length_and_crc,
@@ -13,14 +14,22 @@ use crate::time::Timestamp;
 #[allow(clippy::exhaustive_enums, reason = "Kafka's AppendOrigin")]
 #[doc(alias = "AppendOrigin")]
 pub enum Origin {
-    /// A producer, through a produce request to the leader.
-    Client,
+    /// A producer, through a produce request to the leader. The [attempt](super::ClientBatch::attempt)
+    /// is that of the append's one batch.
+    Client(Attempt),
     /// A group, share or transaction coordinator on the leader.
     Coordinator,
     /// A follower's fetch from the leader, or a replay of the local log.
     Replication,
     /// The leader of the metadata log.
     RaftLeader,
+}
+
+impl Origin {
+    #[inline]
+    pub(super) const fn is_client(self) -> bool {
+        matches!(self, Self::Client(_))
+    }
 }
 
 /// The type of a transaction marker. Kafka: `ControlRecordType`.

@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 
 use super::append::{Append, PendingChanges};
+use super::attempt::Attempt;
 use super::batch::{Origin, ProducerBatch};
 use super::entry::ProducerEntry;
 use super::states::ProducerStates;
@@ -10,9 +11,9 @@ use super::validation::{ProducerAppendError, ProducerVerdict};
 use super::verification::Guard;
 
 impl Append {
-    /// Sets the verification guard for the next batch.
-    pub(crate) const fn set_guard(&mut self, guard: Option<Guard>) {
-        self.guard = guard;
+    /// Sets the attempt and the verification guard of a client's next batch.
+    pub(crate) const fn set_client(&mut self, attempt: Attempt, guard: Option<Guard>) {
+        (self.origin, self.guard) = (Origin::Client(attempt), guard);
     }
 
     /// The entry of a producer after its batches in a [combined](ProducerStates::begin_combined)
@@ -24,18 +25,10 @@ impl Append {
 
 impl ProducerStates {
     /// Begins an append of clients' batches that has [staged entries](Append::staged_entry) from
-    /// its first batch on.
+    /// its first batch on. Each batch needs [`Append::set_client`].
     pub(crate) fn begin_combined(&self) -> Append {
-        Append { pending: PendingChanges::MultiBatch(Box::default()), ..self.begin(Origin::Client) }
-    }
-
-    /// The entry of a producer, after its batches in a combined `append` if there is one.
-    pub(crate) fn producer_after<'a>(
-        &'a self,
-        append: Option<&'a Append>,
-        producer_id: i64,
-    ) -> Option<&'a ProducerEntry> {
-        append.and_then(|it| it.staged_entry(producer_id)).or_else(|| self.producer(producer_id))
+        let append = self.begin(Origin::Client(Attempt::CLOSED));
+        Append { pending: PendingChanges::MultiBatch(Box::default()), ..append }
     }
 
     /// Checks the limit for a known producer that the new ones before it may evict. Its batch would
@@ -71,7 +64,6 @@ impl ProducerStates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error_code::ErrorCode;
     use crate::producer::batch::Content;
     use crate::producer::fixtures::{NOW, batch, replicated};
     use crate::producer::{EpochBump, ProducerConfig};
@@ -82,30 +74,15 @@ mod tests {
     }
 
     #[test]
-    fn a_settled_refusal_makes_room_for_a_later_one() {
-        let mut states = ProducerStates::default();
-        let _ = states.refuse(&batch(7, 0, 0), ErrorCode::KafkaStorageError, NOW);
-        let mut append = states.begin_combined();
-        assert_eq!(states.push(&mut append, &batch(7, 0, 0)), Ok(ProducerVerdict::New));
-        states.forget_staged_refusals(&append, 7);
-        assert_eq!(states.check_order_in(Some(&append), &batch(7, 1, 1), NOW), Ok(()));
-
-        let _ = states.refuse(&batch(7, 1, 1), ErrorCode::NotEnoughReplicas, NOW);
-        for _ in 0..2 {
-            let error = states.check_order_in(Some(&append), &batch(7, 2, 1), NOW).unwrap_err();
-            assert_eq!(error.code(), ErrorCode::NotEnoughReplicas);
-        }
-    }
-
-    #[test]
     fn each_batch_has_its_own_guard_and_origin() {
         let mut states = ProducerStates::default();
         let guard = states.start_verification(7, 0, 0, EpochBump::Supported, NOW).unwrap();
         let mut append = states.begin_combined();
         let unverified = states.push_as_follower(&mut append, &transactional(8, 0, 0));
         assert_eq!(unverified, Ok(ProducerVerdict::New));
+        append.set_client(Attempt::WITHOUT_CONNECTION, None);
         assert!(states.push(&mut append, &transactional(7, 0, 1)).is_err());
-        append.set_guard(guard);
+        append.set_client(Attempt::WITHOUT_CONNECTION, guard);
         assert_eq!(states.push(&mut append, &transactional(7, 0, 1)), Ok(ProducerVerdict::New));
     }
 

@@ -14,7 +14,7 @@ const EVICTION_DIVISOR: usize = 16;
 
 /// Expiration and eviction.
 impl ProducerStates {
-    /// Removes expired producers, pending verifications and refusals. Returns the number of removed
+    /// Removes expired producers and pending verifications. Returns the number of removed
     /// producers; [`next_forgotten`](Self::next_forgotten) returns their ids. Kafka does this every
     /// 10 minutes (`producer.id.expiration.check.interval.ms`). The call also frees what a burst of
     /// transactions or verifications has left unused.
@@ -26,7 +26,6 @@ impl ProducerStates {
     #[doc(alias = "removeExpiredProducers")]
     pub fn expire(&mut self, now: Timestamp) -> usize {
         self.verifications.expire(self.config.expiration_ms, now);
-        self.expire_refusals(now);
         self.transactions.trim();
         self.warn_if_unconfirmed(now);
         let Some(cutoff) = self.expiry_cutoff(now) else {

@@ -303,8 +303,6 @@ impl PartitionLog {
         if let Some(compacted) = &mut log.compacted {
             compacted.truncated(log.end_offset);
         }
-        // After an election, a client's next batch must still wait for one that was refused here.
-        log.producers.inherit_refusals(self.producers.take_refusals());
         *self = log;
     }
 

@@ -5,16 +5,17 @@ use alloc::boxed::Box;
 use bytes::Bytes;
 
 use super::call::{ReplyKind, check_log};
+use super::produce::Arrival;
 use super::{CallId, Reply};
 use crate::broker::{
-    Admission, AdmissionOutcome, Admitted, Appended, Checked, Decompress, DetachedBatch,
-    EarlierBatches, LogBatch, LogError, LogValidator, OwnedBatch, PartitionLog, PendingWrite,
-    Provisional, RecordCodec, ValidBatch, WriteBuilder, WriteStart,
+    Admission, AdmissionOutcome, Admitted, Appended, Checked, Decompress, DetachedBatch, LogBatch,
+    LogError, LogValidator, NOT_STORED, OwnedBatch, PartitionLog, PendingWrite, Provisional,
+    RecordCodec, ValidBatch, WriteBuilder, WriteStart,
 };
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
 use crate::events::error;
-use crate::producer::Append;
+use crate::producer::{Append, Attempt};
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicPartition};
 #[cfg(feature = "cluster")]
@@ -24,6 +25,10 @@ use crate::{
     request_id::RequestId,
     time::Monotonic,
 };
+
+/// The error for a batch that may be stored. After most others clients take the batch for not stored,
+/// and franz-go gives its sequences to other records, which would count as duplicates.
+pub(super) const UNKNOWN_OUTCOME: ErrorCode = ErrorCode::RequestTimedOut;
 
 /// The records for one partition of a `Produce` request. [Validate](Self::validate) them, and
 /// [append](PreparedAppend) the result.
@@ -42,8 +47,8 @@ pub struct AppendCall {
     pub(super) timeout_ms: i32,
     /// `Some` if an earlier call for these records has started a transaction verification.
     pub(super) verification: Option<Box<Verification>>,
-    /// `Some` if the producer's previous batch on the same connection has failed, or has not ended.
-    pub(super) earlier: Option<EarlierBatches>,
+    pub(super) attempt: Attempt,
+    pub(super) arrival: Arrival,
 }
 
 /// What a batch keeps while its transaction coordinator is asked.
@@ -82,15 +87,11 @@ pub(super) struct Rejection {
     pub(super) error: LogError,
     /// The log start offset, or -1. A producer uses it to tell lost records from deleted records.
     pub(super) log_start_offset: i64,
-    /// Whether the log may not remember this for the producer's next batch.
-    pub(super) is_forgotten: bool,
-    /// When the log's refusal ends, if one has held the batch back.
-    pub(super) held_until: Option<Timestamp>,
 }
 
 impl From<LogError> for Rejection {
     fn from(error: LogError) -> Self {
-        Self { error, log_start_offset: -1, is_forgotten: false, held_until: None }
+        Self { error, log_start_offset: -1 }
     }
 }
 
@@ -137,6 +138,10 @@ impl AppendCall {
             Some(batch) => Ok(batch),
             None => validate(&self.records, self.version).map(DetachedBatch::new),
         };
+        // Only the validator can tell: a host may respond with that code for reasons of its own.
+        if batch.as_ref().is_err_and(|error| error.code() == ErrorCode::CorruptMessage) {
+            self.arrival.mark_damaged();
+        }
         PreparedAppend {
             call: self,
             batch,
@@ -163,7 +168,7 @@ impl AppendCall {
                     | ErrorCode::UnsupportedCompressionType
             );
         let log_start_offset = if has_start_offset { log.start_offset() } else { -1 };
-        Rejection { log_start_offset, held_until: log.held_until(&error), ..error.into() }
+        Rejection { error, log_start_offset }
     }
 }
 
@@ -228,8 +233,8 @@ impl PreparedAppend {
     ) -> Option<Appended> {
         if self.progress.is_none() {
             let checked = self.check(log, None, now);
-            self.progress = Some(self.try_append(log, checked, now, |log, batch, admitted| {
-                log.append(batch, admitted, now, store).map(Progress::Appended)
+            self.progress = Some(self.try_append(log, checked, |log, batch, attempt, admitted| {
+                log.append(batch, attempt, admitted, now, store).map(Progress::Appended)
             }));
         }
         self.appended().cloned()
@@ -248,8 +253,8 @@ impl PreparedAppend {
             return None;
         }
         let checked = self.check(log, None, now);
-        let progress = self.try_append(log, checked, now, |log, batch, admitted| {
-            Ok(match log.begin_write(batch, admitted, now)? {
+        let progress = self.try_append(log, checked, |log, batch, attempt, admitted| {
+            Ok(match log.begin_write(batch, attempt, admitted, now)? {
                 WriteStart::Duplicate(appended) => Progress::Appended(appended),
                 WriteStart::New(write) => Progress::Writing(Box::new(write)),
             })
@@ -277,7 +282,8 @@ impl PreparedAppend {
     /// [`PendingWrite::refused`]. The partition gets `KAFKA_STORAGE_ERROR`. O(1).
     pub fn refused(&mut self, log: &mut PartitionLog) {
         if let Some(write) = self.take_write() {
-            self.progress = Some(Err(write.into_refusal(log).into()));
+            write.refused(log);
+            self.progress = Some(Err(NOT_STORED.into()));
         }
     }
 
@@ -293,8 +299,8 @@ impl PreparedAppend {
         }
         let checked = self.check(log, Some(write.staged()), now);
         let mut provisional = None;
-        self.progress = Some(self.try_append(log, checked, now, |log, batch, admitted| {
-            Ok(match write.check(log, batch, admitted)? {
+        self.progress = Some(self.try_append(log, checked, |log, batch, attempt, admitted| {
+            Ok(match write.check(log, batch, attempt, admitted)? {
                 Checked::Duplicate(appended) => Progress::Appended(appended),
                 Checked::Provisional(result) => {
                     provisional = Some(result);
@@ -363,33 +369,29 @@ impl PreparedAppend {
         None
     }
 
-    /// Calls `append` if the batch is cleared for it. The log remembers any refusal.
+    /// Calls `append` if the batch is cleared for it.
     fn try_append(
         &self,
         log: &mut PartitionLog,
         checked: Result<Clearance, Rejection>,
-        now: Timestamp,
         append: impl FnOnce(
             &mut PartitionLog,
             &ValidBatch<'_>,
+            Attempt,
             Option<Admitted>,
         ) -> Result<Progress, LogError>,
     ) -> Result<Progress, Rejection> {
-        let batch = self.batch.as_ref().map(|it| it.attach(&self.call.records));
-        let progress = checked.and_then(|clearance| match clearance {
-            Clearance::Unverified(admission) => Ok(Progress::Unverified(admission)),
-            Clearance::Cleared(admitted) => {
-                let batch = batch.as_ref().map_err(|error| (*error).clone());
-                let progress = batch.and_then(|batch| append(log, batch, admitted));
-                progress.map_err(|error| self.call.reject(error, log))
-            }
-        });
-        progress.map_err(|mut rejection| {
-            if let Ok(batch) = &batch {
-                rejection.error = log.refused(batch.header(), rejection.error, now);
-            }
-            rejection
-        })
+        let admitted = match checked? {
+            Clearance::Unverified(admission) => return Ok(Progress::Unverified(admission)),
+            Clearance::Cleared(admitted) => admitted,
+        };
+        let call = &self.call;
+        // The request may have begun before the damage in an earlier one was found.
+        let attempt = if call.arrival.follows_damage() { Attempt::CLOSED } else { call.attempt };
+        let batch = self.batch.as_ref().map_err(Clone::clone);
+        let progress =
+            batch.and_then(|it| append(log, &it.attach(&call.records), attempt, admitted));
+        progress.map_err(|error| call.reject(error, log))
     }
 
     /// The checks before the log's own. `staged` has the batches before this one in a combined write.
@@ -429,11 +431,6 @@ impl PreparedAppend {
             return Ok(Clearance::Unverified(admission));
         }
         leader_check.map_err(|error| call.reject(error, log))?;
-        // This comes after the verification, since an earlier batch may be waiting for its own.
-        if let Some(earlier) = call.earlier {
-            let order = log.check_order(header, earlier, staged, now);
-            order.map_err(|error| call.reject(error, log))?;
-        }
         Ok(Clearance::Cleared(admitted))
     }
 
@@ -463,13 +460,9 @@ impl PreparedAppend {
                 AppendResult::Unverified(Box::new((call, admission)))
             }
             Some(Ok(Progress::Writing(_) | Progress::Combined)) => {
-                return Reply(ReplyKind::LogLost);
+                return UNKNOWN_OUTCOME.into();
             }
-            Some(Err(mut rejection)) => {
-                let is_replaced = log.needs_recovery() && rejection.error.code().is_retriable();
-                rejection.is_forgotten = is_replaced || rejection.error.is_too_many_refusals();
-                AppendResult::Rejected(rejection)
-            }
+            Some(Err(rejection)) => AppendResult::Rejected(rejection),
             None => {
                 error!(partition = ?call.partition, "an append was finished before it was made");
                 return ErrorCode::UnknownServerError.into();
@@ -565,7 +558,7 @@ impl CommitCall {
 /// The reply for a batch whose log or leader epoch is not the current one.
 fn epoch_has_ended(appended: &Appended, log: &PartitionLog) -> Reply {
     if appended.epoch.is_lost(log) {
-        Reply(ReplyKind::LogLost)
+        UNKNOWN_OUTCOME.into()
     } else {
         ErrorCode::NotLeaderOrFollower.into()
     }

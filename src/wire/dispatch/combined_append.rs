@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::call::ReplyKind;
+use super::append::UNKNOWN_OUTCOME;
 use super::{PreparedAppend, Reply};
 use crate::broker::{Appended, CombinedWrite, LogError, OwnedBatch, PartitionLog, WriteBuilder};
 use crate::time::Timestamp;
@@ -16,8 +16,7 @@ use crate::time::Timestamp;
 /// exchange. That takes the place of [`finish`](PreparedAppend::finish).
 ///
 /// Give each connection a [pipelined `ProduceOrder`](super::ProduceOrder::pipelined), so that
-/// several of its requests share a write. That also keeps the appends that wait from
-/// overtaking those of a failed write, in a recovered log too.
+/// several of its requests share a write.
 ///
 /// ```
 /// use core::ops::Range;
@@ -120,19 +119,18 @@ impl<T> CombinedAppend<T> {
 
     /// Drops a write whose outcome is unknown, so that its log needs recovery. Returns the remaining
     /// replies, which are `REQUEST_TIMED_OUT`, since the batches may be stored. A write that is reported
-    /// to another log than its own ends in this way too. Without a `ProduceOrder` these replies
-    /// [close](super::ProduceOutcome::Close) the connections of idempotent producers. O(appends).
+    /// to another log than its own ends in this way too. O(appends).
     #[must_use = "the requests wait for their replies"]
     pub fn abandon(self) -> Vec<(T, Reply)> {
         let appends = self.0.abandon().into_iter();
-        appends.map(|(request, _)| (request, Reply(ReplyKind::LogLost))).collect()
+        appends.map(|(request, _)| (request, UNKNOWN_OUTCOME.into())).collect()
     }
 
     fn end<F>(self, log: &mut PartitionLog, report: F) -> Vec<(T, Reply)>
     where
         F: FnOnce(CombinedWrite<(T, PreparedAppend)>, &mut PartitionLog) -> Results<T>,
     {
-        // Another log would not keep the producers' next batches from overtaking these.
+        // The log that has begun the write needs recovery, and may then have these batches.
         if !self.0.is_pending_in(log) {
             return self.abandon();
         }

@@ -24,12 +24,12 @@ use crate::broker::{Admission, LogError, MAX_RECORD_ERRORS};
 use crate::codec::{BatchHeader, RecordBatch};
 use crate::error_code::ErrorCode;
 use crate::metadata::TopicView;
-use crate::producer::{BatchSequence, TransactionSupport};
-use crate::time::Timestamp;
+use crate::producer::{Attempt, Receipt, TransactionSupport};
 use crate::topic::{TopicPartition, is_internal};
 use crate::wire::repeats::Repeats;
 use crate::wire::str_bytes;
 use leaders::add_current_leaders;
+pub(super) use order::Arrival;
 pub use order::ProduceOrder;
 
 /// The versions of `Produce`, `Fetch` and `ListOffsets` that a host advertises, as Kafka 4.4.0 does.
@@ -149,8 +149,8 @@ pub struct ProduceExchange {
     calls: VecDeque<(CallId, Call)>,
     verification: Verification,
     record_errors_left: usize,
-    /// Whether a producer's batch may be missing, and nothing remembers that. Only a closed connection
-    /// then keeps its next batch from being stored, or from making it start a new epoch.
+    /// `Some` if a batch has a producer, so that a damaged one before it closes the connection.
+    producers_arrival: Option<Arrival>,
     must_close: bool,
 }
 
@@ -162,11 +162,7 @@ struct Write {
     /// The step of the call that `state` refers to.
     step: u8,
     state: State,
-    has_producer: bool,
-    /// Whether the batch was rejected only because an earlier one is missing.
-    is_after_refusal: bool,
-    /// When that wait ends, if the log remembers the earlier batch.
-    held_until: Option<Timestamp>,
+    receipt: Option<Receipt>,
     /// The result of the replication, which may arrive before the reply to the append.
     #[cfg(feature = "cluster")]
     replicated: Option<ErrorCode>,
@@ -209,9 +205,8 @@ pub enum ProduceOutcome {
     /// Close the connection, and start none of its later requests. The client then refreshes its
     /// metadata, and sends its batches again in order. The response is for the host's log and metrics.
     ///
-    /// That is the only way to report an error with `acks=0`. For an idempotent producer it also
-    /// follows a write whose outcome is unknown, and a refusal that the log has no room for, unless a
-    /// [`ProduceOrder`] remembers these. That type has two more cases.
+    /// That is the only way to report an error with `acks=0`. [`ProduceOrder`] has the cases of an
+    /// idempotent producer.
     Close(ProduceResponse),
 }
 
@@ -225,11 +220,11 @@ impl ProduceExchange {
     /// Authorizes and checks a request, and splits it into calls. `inspect` gets the topics and
     /// partitions in the order of the response.
     ///
-    /// Only a [`ProduceOrder`] calls it. Without one, an idempotent producer could lose a batch that
-    /// was refused before this broker had the partition's current log.
+    /// Only a [`ProduceOrder`] calls it, and then gives each batch of a producer its attempt.
     fn new(
         request: ProduceRequest,
         context: &Context<'_>,
+        arrival: &Arrival,
         inspect: impl FnOnce(&[TopicProduceData]),
     ) -> Self {
         let ProduceRequest { transactional_id, acks, timeout_ms, mut topic_data, .. } = request;
@@ -259,6 +254,7 @@ impl ProduceExchange {
                 step: None,
             },
             record_errors_left: MAX_RECORD_ERRORS,
+            producers_arrival: None,
             must_close: false,
         };
         let (mut producer, mut has_two_producers) = (None, false);
@@ -268,7 +264,7 @@ impl ProduceExchange {
             for it in existing.filter_map(transactional_producer).filter(|(id, _)| *id >= 0) {
                 has_two_producers |= *producer.get_or_insert(it) != it;
             }
-            exchange.add_topic(data, topic, timeout_ms);
+            exchange.add_topic(data, topic, timeout_ms, arrival);
         }
         if has_two_producers {
             exchange.writes.clear();
@@ -290,6 +286,7 @@ impl ProduceExchange {
         data: TopicProduceData,
         topic: Result<TopicView<'_>, ErrorCode>,
         timeout_ms: i32,
+        arrival: &Arrival,
     ) {
         let (mut responses, mut name) = (Vec::with_capacity(data.partition_data.len()), None);
         for PartitionProduceData { index, records, .. } in data.partition_data {
@@ -299,8 +296,6 @@ impl ProduceExchange {
                 Ok(topic) if is_internal(topic.name()) => ErrorCode::InvalidTopicException,
                 Ok(topic) => {
                     let name = name.get_or_insert_with(|| topic.to_name());
-                    let header = first_header(records.as_ref());
-                    let has_producer = header.as_ref().and_then(BatchSequence::of_header).is_some();
                     let call = AppendCall {
                         id: self.call_id(self.writes.len(), 0),
                         partition: TopicPartition::new(name.clone(), index),
@@ -310,7 +305,8 @@ impl ProduceExchange {
                         acks: self.acks,
                         timeout_ms,
                         verification: None,
-                        earlier: None,
+                        attempt: Attempt::CLOSED,
+                        arrival: arrival.clone(),
                     };
                     let (position, state) =
                         ((self.topics.len(), responses.len()), State::New(call));
@@ -318,9 +314,7 @@ impl ProduceExchange {
                         position,
                         step: 0,
                         state,
-                        has_producer,
-                        is_after_refusal: false,
-                        held_until: None,
+                        receipt: None,
                         #[cfg(feature = "cluster")]
                         replicated: None,
                     });
@@ -359,11 +353,7 @@ impl ProduceExchange {
             (Some(State::Appending), reply) => {
                 match reply {
                     ReplyKind::Append(call, result) if call == id => self.appended(id, result),
-                    ReplyKind::Code(ErrorCode::RequestTimedOut) => {
-                        self.forgotten(id.index);
-                        self.finish(id.index, ErrorCode::RequestTimedOut);
-                    }
-                    other => self.fail(id.index, other),
+                    other => self.finish(id.index, other.into_error_code()),
                 }
                 if id.step == 0 {
                     self.first_replies_left -= 1;
@@ -373,7 +363,7 @@ impl ProduceExchange {
             (Some(State::Committing), ReplyKind::Committed(call)) if call == id => {
                 self.finish(id.index, ErrorCode::None);
             }
-            (Some(State::Committing), other) => self.fail(id.index, other),
+            (Some(State::Committing), other) => self.finish(id.index, other.into_error_code()),
             _ => {}
         }
     }
@@ -397,9 +387,8 @@ impl ProduceExchange {
     }
 
     /// Builds the response. A partition without a result gets `REQUEST_TIMED_OUT`, so a host may
-    /// call this after a timeout. If an idempotent producer's append has no reply by then, the
-    /// connection is [closed](ProduceOutcome::Close). A host without quotas passes a throttle time of
-    /// 0. O(size of the response).
+    /// call this after a timeout. A host without quotas passes a throttle time of 0.
+    /// O(size of the response).
     pub fn into_response(self, context: &Context<'_>, throttle_time_ms: i32) -> ProduceOutcome {
         let mut partitions = self.topics.iter().flat_map(|topic| &topic.partition_responses);
         let has_error = partitions.any(|it| it.error_code != ErrorCode::None.code());
@@ -408,10 +397,9 @@ impl ProduceExchange {
         if has_error && self.version >= FIRST_VERSION_WITH_LEADER {
             add_current_leaders(&mut response, self.version, context);
         }
-        let mut writes = self.writes.iter().filter(|it| it.has_producer);
-        let is_unknown = writes.any(|it| matches!(it.state, State::New(_) | State::Appending));
+        let follows_damage = self.producers_arrival.is_some_and(|it| it.follows_damage());
         match self.acks {
-            _ if self.must_close || is_unknown => ProduceOutcome::Close(response),
+            _ if self.must_close || follows_damage => ProduceOutcome::Close(response),
             0 if has_error => ProduceOutcome::Close(response),
             0 => ProduceOutcome::NoResponse,
             _ => ProduceOutcome::Respond(response),
@@ -443,20 +431,12 @@ impl ProduceExchange {
         }
         if let Some(write) = self.writes.get_mut(index) {
             write.state = State::Done;
+            // A success comes after the wait for the commit, so it is final.
+            if let Some(receipt) = write.receipt.take().filter(|_| code == ErrorCode::None) {
+                receipt.confirm();
+            }
             self.results_left -= 1;
         }
-    }
-
-    fn fail(&mut self, index: usize, reply: ReplyKind) {
-        if matches!(reply, ReplyKind::LogLost) {
-            self.forgotten(index);
-        }
-        self.finish(index, reply.into_error_code());
-    }
-
-    /// Notes that no log may remember the error of a write.
-    fn forgotten(&mut self, index: usize) {
-        self.must_close |= self.writes.get(index).is_some_and(|it| it.has_producer);
     }
 
     fn appended(&mut self, id: CallId, result: AppendResult) {
@@ -495,14 +475,7 @@ impl ProduceExchange {
 
     /// Deviation: Kafka lists all invalid records of a request.
     fn reject(&mut self, index: usize, rejection: &Rejection) {
-        let Rejection { error, log_start_offset, is_forgotten, held_until } = rejection;
-        if *is_forgotten {
-            self.forgotten(index);
-        }
-        if let Some(write) = self.writes.get_mut(index) {
-            write.is_after_refusal = error.is_after_refusal();
-            write.held_until = *held_until;
-        }
+        let Rejection { error, log_start_offset } = rejection;
         let errors = if let LogError::Records { errors, .. } = error { &errors[..] } else { &[] };
         let errors = errors.iter().take(self.record_errors_left).map(|error| {
             BatchIndexAndErrorMessage::default()
