@@ -160,18 +160,15 @@ impl Broker {
     /// Returns the base offset.
     fn append(
         &mut self,
-        connection: &ProducerConnection,
+        connection: &mut ProducerConnection,
         topic: &TopicName,
         index: i32,
         bytes: Bytes,
     ) -> Result<i64, BatchRejection> {
         // [
-        let batch = connection.check(bytes)?;
+        let batch = connection.check(topic.as_str(), index, bytes)?;
         if !(0..PARTITIONS).contains(&index) {
-            return Err(PartitionProducers::refuse_missing(
-                batch,
-                ErrorCode::UnknownTopicOrPartition,
-            ));
+            return Err(ErrorCode::UnknownTopicOrPartition.into());
         }
         let log = self.logs.entry((topic.clone(), index)).or_default();
         let now = self.clock.timestamp();
@@ -196,7 +193,7 @@ impl Broker {
     /// Returns `None` if the connection is to be closed.
     fn produce(
         &mut self,
-        connection: &ProducerConnection,
+        connection: &mut ProducerConnection,
         request: &ProduceRequest,
     ) -> Option<ProduceResponse> {
         let mut has_error = false;
@@ -364,7 +361,7 @@ fn fetch(shared: &SharedBroker, request: &FetchRequest, version: i16) -> FetchRe
 
 fn respond(
     shared: &SharedBroker,
-    connection: &ProducerConnection,
+    connection: &mut ProducerConnection,
     request: RequestKind,
     version: i16,
 ) -> Option<ResponseKind> {
@@ -404,7 +401,7 @@ fn respond(
 /// Handles one request after the other, until the client disconnects or sends an invalid one.
 fn serve(shared: &SharedBroker, mut client: TcpStream) -> Result<(), Box<dyn Error>> {
     // [
-    let connection = ProducerConnection::new();
+    let mut connection = ProducerConnection::new();
     // ]
     loop {
         let mut length = [0; 4];
@@ -419,7 +416,7 @@ fn serve(shared: &SharedBroker, mut client: TcpStream) -> Result<(), Box<dyn Err
         // ]
         let has_no_acks = matches!(&request, RequestKind::Produce(it) if it.acks == 0);
         let response =
-            respond(shared, &connection, request, header.api_version).ok_or("no response")?;
+            respond(shared, &mut connection, request, header.api_version).ok_or("no response")?;
         // A client takes a response that it does not expect for an error, and drops its records.
         if has_no_acks {
             continue;
@@ -512,7 +509,7 @@ mod tests {
     }
 
     fn append(broker: &mut Broker, index: i32, batch: Vec<u8>) -> Result<i64, BatchRejection> {
-        broker.append(&ProducerConnection::new(), &name("orders"), index, batch.into())
+        broker.append(&mut ProducerConnection::new(), &name("orders"), index, batch.into())
     }
 
     #[test]
@@ -521,7 +518,7 @@ mod tests {
             let shared = SharedBroker::default();
             [(); 2].map(|()| {
                 let request = messages::InitProducerIdRequest::default().into();
-                match respond(&shared, &ProducerConnection::new(), request, 4) {
+                match respond(&shared, &mut ProducerConnection::new(), request, 4) {
                     Some(ResponseKind::InitProducerId(response)) => response.producer_id.0,
                     other => panic!("{other:?}"),
                 }
@@ -595,7 +592,7 @@ mod tests {
         let request = ProduceRequest::default().with_topic_data(vec![
             TopicProduceData::default().with_partition_data(vec![PartitionProduceData::default()]),
         ]);
-        assert_eq!(Broker::default().produce(&ProducerConnection::new(), &request), None);
+        assert_eq!(Broker::default().produce(&mut ProducerConnection::new(), &request), None);
     }
 
     #[test]

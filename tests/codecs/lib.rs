@@ -17,7 +17,7 @@ mod limits;
 use batches::{MIB, NOW, two_records};
 use kafka_coordination::broker::{LogValidator, PartitionLog};
 use kafka_coordination::codecs::Codecs;
-use kafka_coordination::producer::{Compression, ProducerConfig};
+use kafka_coordination::producer::{Attempt, Compression, ProducerConfig};
 use kafka_coordination::{ErrorCode, TopicPartition};
 use lz4_flex::frame::{FrameEncoder, FrameInfo};
 use std::io::Write;
@@ -39,7 +39,7 @@ fn store_with(
     let mut log = PartitionLog::new(TopicPartition::new("orders", 0), ProducerConfig::default());
     log.set_leader_epoch(Some(0));
     let mut stored = Vec::new();
-    let appended = log.append(&valid, None, NOW, |batch| {
+    let appended = log.append(&valid, Attempt::WITHOUT_CONNECTION, None, NOW, |batch| {
         stored = batch.parts().concat();
         Ok(())
     });

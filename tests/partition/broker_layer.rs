@@ -19,7 +19,9 @@ use kafka_coordination::metadata::record::{
     ConfigRecord, PartitionChangeRecord, RemoveTopicRecord, Secret,
 };
 use kafka_coordination::partition::{Acks, FetchedPartition};
-use kafka_coordination::producer::{BatchHeader, ProducerConfig, RecordBatch, encode_records};
+use kafka_coordination::producer::{
+    Attempt, BatchHeader, ProducerConfig, RecordBatch, encode_records,
+};
 use kafka_coordination::transaction::{
     AddPartitions, InitProducerId, TopicPartitions, TransactionConfig, TransactionEnv,
     TransactionOutput, TransactionResponse,
@@ -54,7 +56,7 @@ fn produce(broker: &mut Broker, records: &[u8]) {
     let (log, acks) =
         (&mut broker.logs[0], Acks::All { request: RequestId(1), timeout_ms: 30_000 });
     let append = broker.replication.begin_append(log, acks).unwrap();
-    let appended = log.append(&batch, None, TIME, |_| Ok(())).unwrap();
+    let appended = log.append(&batch, Attempt::WITHOUT_CONNECTION, None, TIME, |_| Ok(())).unwrap();
     broker.replication.appended(append, log, &appended, NOW).unwrap();
 }
 
@@ -391,7 +393,7 @@ fn a_leader_appends_no_batch_larger_than_a_segment() {
     ] {
         broker.apply(&[config(resource_type, resource, name, value)]);
         let log = &mut broker.logs[0];
-        let appended = log.append(&batch, None, TIME, |_| Ok(()));
+        let appended = log.append(&batch, Attempt::WITHOUT_CONNECTION, None, TIME, |_| Ok(()));
         assert_eq!(appended.map(drop).map_err(ErrorCode::from), expected, "{resource} {value}");
         broker.replication.sync(log, NOW);
     }

@@ -9,7 +9,7 @@ use kafka_coordination::group::{
 };
 use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::producer::{
-    BatchHeader, Origin, ProducerConfig, ProducerStates, ProducerVerdict, RecordBatch,
+    Attempt, BatchHeader, Origin, ProducerConfig, ProducerStates, ProducerVerdict, RecordBatch,
     encode_records,
 };
 use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp, TopicId, TopicPartition};
@@ -52,7 +52,7 @@ pub(crate) fn produce_on_state_machines(records: i32) -> impl FnMut() -> i64 {
         let mut producer_batch = batch.producer_batch().unwrap();
         (producer_batch.base_offset, producer_batch.last_offset) =
             (end_offset, end_offset + producer_batch.last_offset);
-        let mut append = states.begin(Origin::Client);
+        let mut append = states.begin(Origin::Client(Attempt::WITHOUT_CONNECTION));
         assert_eq!(states.push(&mut append, &producer_batch), Ok(ProducerVerdict::New));
         states.commit(append, NOW).unwrap();
         end_offset = producer_batch.last_offset + 1;
@@ -71,7 +71,7 @@ pub(crate) fn produce_on_broker_layer(records: i32) -> impl FnMut() -> i64 {
         let batch = validator.validate(&batches[next], 12, NOW, &mut |_, _| None).unwrap();
         next += 1;
         assert!(log.admission(&batch, NOW).unwrap().is_none());
-        let appended = log.append(&batch, None, NOW, |batch| {
+        let appended = log.append(&batch, Attempt::WITHOUT_CONNECTION, None, NOW, |batch| {
             black_box(batch.parts());
             Ok(())
         });

@@ -1,8 +1,8 @@
 //! A data partition that transactions write to: `ProducerStates` over a log in memory.
 
 use kafka_coordination::producer::{
-    Content, EndMarker, EpochBump, Guard, MarkerKind, Origin, ProducerBatch, ProducerConfig,
-    ProducerStates, ProducerVerdict, VerificationError,
+    Attempt, Content, EndMarker, EpochBump, Guard, MarkerKind, Origin, ProducerBatch,
+    ProducerConfig, ProducerStates, ProducerVerdict, VerificationError,
 };
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
 use kafka_coordination::{ErrorCode, Timestamp};
@@ -64,7 +64,8 @@ impl Partition {
     ) -> bool {
         let content =
             Content::Data { base_sequence: sequence, max_timestamp: now, is_transactional: true };
-        let mut append = self.states.begin(Origin::Client).with_guard(guard);
+        let mut append =
+            self.states.begin(Origin::Client(Attempt::WITHOUT_CONNECTION)).with_guard(guard);
         let batch = self.batch(producer, content);
         if !self.has_leader || self.states.push(&mut append, &batch) != Ok(ProducerVerdict::New) {
             return false;

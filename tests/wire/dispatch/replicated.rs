@@ -22,6 +22,7 @@ use kafka_coordination::metadata::record::{
 };
 use kafka_coordination::metadata::{ClusterImage, MetadataLoader};
 use kafka_coordination::partition::ReplicationConfig;
+use kafka_coordination::producer::Attempt;
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker, TransactionResponse};
 use kafka_coordination::wire::dispatch::{
     AppendCall, Call, CallId, Context, Exchange, ProduceExchange, ProduceOrder, ProduceOutcome,
@@ -225,12 +226,13 @@ fn a_verified_transaction_joins_one_whose_marker_is_lost() {
             let bytes = transactional(ProducerKey::new(7, epoch), 0);
             let batch = LogValidator::default().validate(&bytes, 12, NOW, &mut |_, _| None);
             let batch = batch.unwrap();
-            let unverified = log.append(&batch, None, NOW, |_| Ok(()));
+            let unverified = log.append(&batch, Attempt::WITHOUT_CONNECTION, None, NOW, |_| Ok(()));
             assert_eq!(unverified.map_err(ErrorCode::from), Err(ErrorCode::InvalidTxnState));
             let admission = log.admission(&batch, NOW).unwrap().unwrap();
             let added = TransactionResponse::AddPartitions(Ok(()));
             let admitted = log.finish_admission(admission, added.into()).unwrap();
-            log.append(&batch, Some(admitted), NOW, |_| Ok(())).unwrap();
+            log.append(&batch, Attempt::WITHOUT_CONNECTION, Some(admitted), NOW, |_| Ok(()))
+                .unwrap();
         }
         assert_eq!(log.producers().first_undecided_offset(), Some(0));
         let marker =

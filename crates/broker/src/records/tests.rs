@@ -13,7 +13,7 @@ use crate::records::{Codec, ReservingCodec, batch_fields};
 use batches::{CODECS, MIB, batch, compressed, record_prefix, two_records, zstd_batch_of_zeros};
 use kafka_coordination::broker::{LogValidator, PartitionLog, RecordCodec};
 use kafka_coordination::producer::Compression::{self, Snappy};
-use kafka_coordination::producer::{ProducerConfig, RecordBatch, TimestampType};
+use kafka_coordination::producer::{Attempt, ProducerConfig, RecordBatch, TimestampType};
 use kafka_coordination::{ErrorCode, TopicPartition};
 
 /// Compresses the records of an uncompressed batch, and keeps the rest of its header.
@@ -43,10 +43,16 @@ pub(crate) fn validate_and_append(
     let mut log = PartitionLog::new(TopicPartition::new("orders", 0), ProducerConfig::default());
     log.set_leader_epoch(Some(0));
     let mut stored = Vec::new();
-    let appended = log.append(&valid.map_err(|error| error.code())?, None, NOW, |batch| {
-        stored = batch.parts().concat();
-        Ok(())
-    });
+    let appended = log.append(
+        &valid.map_err(|error| error.code())?,
+        Attempt::WITHOUT_CONNECTION,
+        None,
+        NOW,
+        |batch| {
+            stored = batch.parts().concat();
+            Ok(())
+        },
+    );
     appended.map(|_| stored).map_err(|error| error.code())
 }
 

@@ -4,7 +4,7 @@ use crate::log::{LastShutdown, Log, LogContext, LogFolder, RecoveryStats, Verifi
 use crate::records::Codec;
 use crate::storage::{CheckpointedOffsets, Checkpoints, DiskReserve, Priority, Removals};
 use kafka_coordination::broker::{Appended, IsolationLevel, LogError, LogValidator};
-use kafka_coordination::producer::RecordBatch;
+use kafka_coordination::producer::{Attempt, RecordBatch};
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
 use kafka_coordination::{ErrorCode, Timestamp, TopicId, TopicPartition, TransactionVersion};
 use std::ops::ControlFlow;
@@ -148,7 +148,7 @@ impl Log {
             validator.validate_with(records, PRODUCE_VERSION, now, &mut Codec(usize::MAX))?;
         self.write(Priority::Normal, now, |state, store| {
             // Verification would reject the late retry of a transaction that has ended.
-            match state.append(&batch, None, now, &mut *store) {
+            match state.append(&batch, Attempt::WITHOUT_CONNECTION, None, now, &mut *store) {
                 Err(LogError::Producer(_)) if batch.header().is_transactional => {}
                 appended => return appended,
             }
@@ -156,7 +156,7 @@ impl Log {
             let added = kafka_coordination::transaction::TransactionResponse::AddPartitions(Ok(()));
             let admitted =
                 admission.map(|it| state.finish_admission(it, added.into())).transpose()?;
-            state.append(&batch, admitted, now, store)
+            state.append(&batch, Attempt::WITHOUT_CONNECTION, admitted, now, store)
         })
     }
 

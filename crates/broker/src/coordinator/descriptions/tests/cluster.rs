@@ -12,7 +12,7 @@ use kafka_coordination::group::streams::{StreamsConfig, StreamsHeartbeat, Topolo
 use kafka_coordination::group::{GroupConfig, GroupEnv, GroupOutput, GroupResponse};
 use kafka_coordination::group_record::{StreamsTopology, Subtopology};
 use kafka_coordination::metadata::ClusterImage;
-use kafka_coordination::producer::{ProducerConfig, RecordBatch};
+use kafka_coordination::producer::{Attempt, ProducerConfig, RecordBatch};
 use kafka_coordination::topology::{Fencing, Plugin, TopologyConfig};
 use kafka_coordination::{
     ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId, TopicPartition,
@@ -98,7 +98,7 @@ impl Leader {
     pub(super) fn append(&mut self, batch: &[u8], now: Timestamp) -> Result<(), ErrorCode> {
         let Log { state, batches, .. } = &mut self.log;
         let batch = self.validator.validate(batch, 13, now, &mut |_, _| None)?;
-        state.append(&batch, None, now, |batch| {
+        state.append(&batch, Attempt::WITHOUT_CONNECTION, None, now, |batch| {
             batches.push(batch.parts().concat());
             Ok(())
         })?;
