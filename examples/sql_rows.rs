@@ -6,11 +6,9 @@
 //!
 //! - Of step 2, only the `ProducerConnection` remains, and step 3 falls away: no node has state
 //!   to load, and every node may write to every partition.
-//! - In step 4, `judge` takes the place of `begin_write`. A batch and its producer's entry are written
-//!   in one database transaction, so a crash keeps both or neither.
-//! - In step 5, no partition remembers a refused batch. **For [`Failure::CloseConnection`], close the
-//!   connection in place of a response.** After a retriable error instead, the next batch could
-//!   overtake the failed one, whose records would be lost.
+//! - In step 5, `judge` takes the place of `begin_write`. A batch and its producer's entry are written
+//!   in one database transaction, so a crash keeps both or neither. After its commit, this host
+//!   confirms the batch's receipt itself.
 //!
 //! It has no sockets and no timer. Your broker passes the batches of a connection to [`produce`] in
 //! their order, and calls [`expire`] every ten minutes. Transactional batches are rejected.
@@ -19,11 +17,11 @@
 
 use core::error::Error;
 use kafka_coordination::producer::{
-    BatchHeader, BatchRejection, BatchWindow, CachedBatch, Circumstances, Origin,
+    Attempt, BatchHeader, BatchRejection, BatchWindow, CachedBatch, Circumstances, Origin,
     ProducerAppendError, ProducerBatch, ProducerConnection, ProducerEntry, ProducerVerdict,
     RecordBatch, RecordBatchError, compare, decrement, encode_records, judge,
 };
-use kafka_coordination::{ErrorCode, Timestamp};
+use kafka_coordination::{ErrorCode, Timestamp, TopicPartition};
 use rusqlite::Error::FromSqlConversionFailure;
 use rusqlite::TransactionBehavior::Immediate;
 use rusqlite::types::Type;
@@ -60,10 +58,8 @@ enum Stored {
 #[derive(Debug, PartialEq, Eq)]
 enum Failure {
     Respond(ErrorCode),
-    /// Log the reason, send no response, and serve no later request of the connection.
-    CloseConnection {
-        reason: String,
-    },
+    /// Send no response, and serve no later request of the connection.
+    CloseConnection,
 }
 
 impl From<RecordBatchError> for Failure {
@@ -76,15 +72,16 @@ impl From<BatchRejection> for Failure {
     fn from(rejection: BatchRejection) -> Self {
         match rejection {
             BatchRejection::Respond(code) => Self::Respond(code),
-            BatchRejection::Close => Self::CloseConnection { reason: rejection.to_string() },
+            BatchRejection::Close => Self::CloseConnection,
         }
     }
 }
 
 impl From<rusqlite::Error> for Failure {
-    /// The client then sends all its batches again, in order.
+    /// The transaction is rolled back, so the batch is not stored. Clients retry after this code.
     fn from(error: rusqlite::Error) -> Self {
-        Self::CloseConnection { reason: error.to_string() }
+        eprintln!("a batch cannot be written: {error}");
+        Self::Respond(ErrorCode::KafkaStorageError)
     }
 }
 
@@ -97,29 +94,28 @@ fn new_producer_id(database: &mut Connection) -> rusqlite::Result<i64> {
     Ok(id)
 }
 
-/// Handles one partition of a `Produce` request. `client` lives as long as the request's socket, and
-/// `now` is the wall clock.
+/// Handles one partition of a `Produce` request. `log` is its id, or `None` for an unknown partition.
+/// `now` is the wall clock. **`client` lives as long as the request's socket**: with a new one for each
+/// request, a batch overtakes a failed one, whose records are lost.
 fn produce(
     database: &mut Connection,
-    client: &ProducerConnection,
-    log: i64,
+    client: &mut ProducerConnection,
+    partition: &TopicPartition,
+    log: Option<i64>,
     bytes: Vec<u8>,
     now: Timestamp,
 ) -> Result<Stored, Failure> {
-    let batch = client.check(bytes)?;
+    let mut batch = client.check(partition.topic.as_str(), partition.partition, bytes)?;
+    let log = log.ok_or(Failure::Respond(ErrorCode::UnknownTopicOrPartition))?;
     // An immediate transaction waits for other writers before it reads, and so sees their entries.
     let transaction = database.transaction_with_behavior(Immediate)?;
-    let stored = match append(&transaction, log, &batch.records(), now) {
-        Err(Failure::Respond(code)) => return Err(batch.reject(code).into()),
-        result => result?,
-    };
+    let stored = append(&transaction, log, &batch.records(), batch.attempt(), now)?;
     if let Err(error) = transaction.commit() {
-        // From this code clients learn that the batch may be stored. Since `batch` is dropped, the
-        // next one with a producer id closes the connection.
+        // From this code clients learn that the batch may be stored.
         eprintln!("the outcome of a commit is unknown: {error}");
         return Err(Failure::Respond(ErrorCode::RequestTimedOut));
     }
-    batch.mark_stored_after_judge();
+    batch.take_receipt().confirm();
     Ok(stored)
 }
 
@@ -128,6 +124,7 @@ fn append(
     transaction: &Transaction<'_>,
     log: i64,
     records: &RecordBatch<'_>,
+    attempt: Attempt,
     now: Timestamp,
 ) -> Result<Stored, Failure> {
     let Some(base_offset) = log_end_offset(transaction, log)? else {
@@ -135,7 +132,7 @@ fn append(
     };
     let batch = records.producer_batch_at(base_offset)?;
     let mut entry = read_producer(transaction, log, batch.producer_id)?;
-    match judge(&entry, &batch, &Circumstances::new(Origin::Client)) {
+    match judge(&entry, &batch, &Circumstances::new(Origin::Client(attempt))) {
         Err(error) => return Err(Failure::Respond(error_code(error, &entry, &batch))),
         Ok(ProducerVerdict::Duplicate(original)) => {
             return Ok(Stored::Duplicate { base_offset: original.first_offset() });
@@ -327,25 +324,28 @@ fn main() -> Result<(), Box<dyn Error>> {
     let now = Timestamp::from_millis(1_700_000_000_000);
     let file = TempDatabase::new("sql-rows");
     let (mut node, mut other_node) = (open(&file.0)?, open(&file.0)?);
-    // Each batch comes on a connection of its own.
-    let send = |what: &str, node: &mut Connection, id, base_sequence| {
+    // Each node has one connection to a client.
+    let (mut client, mut other_client) = (ProducerConnection::new(), ProducerConnection::new());
+    let orders = TopicPartition::new("orders", 0);
+    let send = |what: &str, node: &mut Connection, client: &mut _, id, base_sequence| {
         let bytes = client_batch(id, 0, base_sequence)?;
-        println!("{what:<34}{:?}", produce(node, &ProducerConnection::new(), LOG, bytes, now));
+        println!("{what:<34}{:?}", produce(node, client, &orders, Some(LOG), bytes, now));
         Ok::<(), RecordBatchError>(())
     };
 
     let id = new_producer_id(&mut node)?;
-    send("first batch, before its topic", &mut node, id, 0)?;
+    send("first batch, before its topic", &mut node, &mut client, id, 0)?;
     create_log(&node, LOG, 0)?;
-    send("first batch, sent again", &mut node, id, 0)?;
+    send("second batch, must not overtake", &mut node, &mut client, id, 10)?;
+    send("first batch, sent again", &mut node, &mut client, id, 0)?;
     println!("producers that expire now         {}", expire(&node, now)?);
-    send("the same, sent to another node", &mut other_node, id, 0)?;
-    send("third batch, second missing", &mut other_node, id, 20)?;
+    send("the same, sent to another node", &mut other_node, &mut other_client, id, 0)?;
+    send("third batch, second missing", &mut other_node, &mut other_client, id, 20)?;
 
     let old = OldProducer { log: LOG, id: 7, epoch: 0, next_sequence: 50 };
     take_over(&mut node, old.id + 1, &[old], now)?;
-    send("taken over: a retry", &mut node, old.id, 40)?;
-    send("taken over: the next batch", &mut node, old.id, 50)?;
+    send("taken over: a retry", &mut node, &mut client, old.id, 40)?;
+    send("taken over: the next batch", &mut node, &mut client, old.id, 50)?;
 
     println!("the log has the offsets           {:?}", read_log(&node, LOG)?);
     let later = Timestamp::from_millis(now.as_millis() + EXPIRATION_MS);
@@ -365,6 +365,7 @@ mod tests {
     const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
     const OUT_OF_ORDER: Outcome = Err(Failure::Respond(ErrorCode::OutOfOrderSequenceNumber));
     const OLD_RETRY: Outcome = Err(Failure::Respond(ErrorCode::DuplicateSequenceNumber));
+    const HELD: Outcome = Err(Failure::Respond(ErrorCode::NotEnoughReplicas));
 
     type Outcome = Result<Stored, Failure>;
 
@@ -378,9 +379,29 @@ mod tests {
         database_at(Path::new(":memory:"))
     }
 
+    fn send_on(
+        database: &mut Connection,
+        client: &mut ProducerConnection,
+        bytes: Vec<u8>,
+    ) -> Outcome {
+        produce(database, client, &TopicPartition::new("orders", 0), Some(LOG), bytes, NOW)
+    }
+
+    fn batch(base_sequence: i32) -> Vec<u8> {
+        client_batch(PRODUCER, 0, base_sequence).unwrap()
+    }
+
     /// Sends a batch on a new connection.
     fn send_bytes(database: &mut Connection, log: i64, bytes: &[u8]) -> Outcome {
-        produce(database, &ProducerConnection::new(), log, bytes.to_vec(), NOW)
+        let partition = TopicPartition::new("orders", 0);
+        produce(
+            database,
+            &mut ProducerConnection::new(),
+            &partition,
+            Some(log),
+            bytes.to_vec(),
+            NOW,
+        )
     }
 
     fn send(database: &mut Connection, epoch: i16, base_sequence: i32) -> Outcome {
@@ -389,9 +410,10 @@ mod tests {
 
     /// Appends a batch of epoch 0, and leaves its transaction open.
     fn begin_send(database: &mut Connection, base_sequence: i32) -> Transaction<'_> {
-        let bytes = client_batch(PRODUCER, 0, base_sequence).unwrap();
+        let mut client = ProducerConnection::new();
+        let batch = client.check("orders", 0, batch(base_sequence)).unwrap();
         let transaction = database.transaction_with_behavior(Immediate).unwrap();
-        let stored = append(&transaction, LOG, &RecordBatch::read(&bytes).unwrap(), NOW);
+        let stored = append(&transaction, LOG, &batch.records(), batch.attempt(), NOW);
         assert!(matches!(stored, Ok(Stored::New { .. })), "{stored:?}");
         transaction
     }
@@ -469,9 +491,8 @@ mod tests {
 
     #[test]
     fn a_connection_goes_on_after_a_stored_or_wrong_batch_and_none_overtakes_a_damaged_one() {
-        let (mut database, client) = (database(), ProducerConnection::new());
-        let mut send = |bytes| produce(&mut database, &client, LOG, bytes, NOW);
-        let batch = |sequence| client_batch(PRODUCER, 0, sequence).unwrap();
+        let (mut database, mut client) = (database(), ProducerConnection::new());
+        let mut send = |bytes| send_on(&mut database, &mut client, bytes);
         assert_eq!(send(batch(0)), Ok(Stored::New { base_offset: 0 }));
         assert_eq!(send(batch(20)), OUT_OF_ORDER);
         assert_eq!(send(batch(0)), Ok(Stored::Duplicate { base_offset: 0 }));
@@ -480,7 +501,7 @@ mod tests {
         *damaged.last_mut().unwrap() ^= 1;
         assert_eq!(send(damaged), Err(Failure::Respond(ErrorCode::CorruptMessage)));
         let next = send(client_batch(PRODUCER + 1, 0, 10).unwrap());
-        assert!(matches!(next, Err(Failure::CloseConnection { .. })), "{next:?}");
+        assert_eq!(next, Err(Failure::CloseConnection));
     }
 
     #[test]
@@ -492,41 +513,43 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_log_closes_only_the_connection_of_an_idempotent_producer() {
-        let mut database = open(Path::new(":memory:")).unwrap();
-        assert!(matches!(send(&mut database, 0, 0), Err(Failure::CloseConnection { .. })));
-        let plain = send_bytes(&mut database, LOG, &client_batch(-1, -1, -1).unwrap());
-        assert_eq!(plain, Err(Failure::Respond(ErrorCode::UnknownTopicOrPartition)));
+    fn no_batch_overtakes_one_for_a_missing_partition() {
+        let partition = TopicPartition::new("orders", 0);
+        for log in [None, Some(LOG + 1)] {
+            let (mut database, mut client) = (database(), ProducerConnection::new());
+            let first = produce(&mut database, &mut client, &partition, log, batch(0), NOW);
+            assert_eq!(first, Err(Failure::Respond(ErrorCode::UnknownTopicOrPartition)));
+            assert_eq!(send_on(&mut database, &mut client, batch(10)), HELD);
+        }
     }
 
     #[test]
-    fn a_failed_write_closes_the_connection_and_keeps_no_entry() {
-        let mut database = database();
+    fn a_failed_write_keeps_no_entry_and_no_batch_overtakes_it() {
+        let (mut database, mut client) = (database(), ProducerConnection::new());
         let fail =
             "CREATE TRIGGER disk BEFORE INSERT ON batch BEGIN SELECT raise(FAIL, 'full'); END";
         database.execute(fail, []).unwrap();
-        let closed = Failure::CloseConnection { reason: "full".into() };
-        assert_eq!(send(&mut database, 0, 0), Err(closed));
+        let first = send_on(&mut database, &mut client, batch(0));
+        assert_eq!(first, Err(Failure::Respond(ErrorCode::KafkaStorageError)));
         database.execute("DROP TRIGGER disk", []).unwrap();
-        assert_eq!(send(&mut database, 0, 0), Ok(Stored::New { base_offset: 0 }));
+        let next = [10, 0].map(|it| send_on(&mut database, &mut client, batch(it)));
+        assert_eq!(next, [HELD, Ok(Stored::New { base_offset: 0 })]);
     }
 
     #[test]
     fn a_failed_commit_times_out_and_no_batch_overtakes_it() {
-        let (mut database, client) = (database(), ProducerConnection::new());
+        let (mut database, mut client) = (database(), ProducerConnection::new());
         let fail_at_commit = "
             PRAGMA foreign_keys = ON;
             CREATE TABLE orphan (log BIGINT REFERENCES log DEFERRABLE INITIALLY DEFERRED);
             CREATE TRIGGER disk AFTER INSERT ON batch BEGIN INSERT INTO orphan VALUES (-1); END;
         ";
         database.execute_batch(fail_at_commit).unwrap();
-        let batch = |sequence| client_batch(PRODUCER, 0, sequence).unwrap();
-        let first = produce(&mut database, &client, LOG, batch(0), NOW);
+        let first = send_on(&mut database, &mut client, batch(0));
         assert_eq!(first, Err(Failure::Respond(ErrorCode::RequestTimedOut)));
         database.execute("DROP TRIGGER disk", []).unwrap();
-        let next = produce(&mut database, &client, LOG, batch(10), NOW);
-        assert!(matches!(next, Err(Failure::CloseConnection { .. })), "{next:?}");
-        assert_eq!(send(&mut database, 0, 0), Ok(Stored::New { base_offset: 0 }));
+        let next = [10, 0].map(|it| send_on(&mut database, &mut client, batch(it)));
+        assert_eq!(next, [HELD, Ok(Stored::New { base_offset: 0 })]);
     }
 
     #[test]
@@ -547,13 +570,14 @@ mod tests {
 
     #[test]
     fn a_producer_of_old_records_expires_a_day_after_its_append_and_may_then_go_on() {
-        let mut database = database();
+        let (mut database, mut client) = (database(), ProducerConnection::new());
         let after = |ms| Timestamp::from_millis(NOW.as_millis() + ms);
-        send(&mut database, 0, 0).unwrap();
+        send_on(&mut database, &mut client, batch(0)).unwrap();
         assert_eq!(expire(&database, after(EXPIRATION_MS - 1)), Ok(0));
         assert_eq!(send(&mut database, 0, 0), Ok(Stored::Duplicate { base_offset: 0 }));
         assert_eq!(expire(&database, after(EXPIRATION_MS)), Ok(1));
-        assert_eq!(send(&mut database, 0, 10), Ok(Stored::New { base_offset: 10 }));
+        let next = send_on(&mut database, &mut client, batch(10));
+        assert_eq!(next, Ok(Stored::New { base_offset: 10 }));
     }
 
     #[test]

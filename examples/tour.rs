@@ -85,12 +85,12 @@ fn fetch(image: &mut ClusterImage) -> Result<Rows> {
 fn producer() -> Result<Rows> {
     use WriteOutcome::{NotStored, Stored};
     use kafka_coordination::producer::*;
-    let (connection, mut producers) = (ProducerConnection::new(), PartitionProducers::new(1));
+    let (mut connection, mut producers) = (ProducerConnection::new(), PartitionProducers::new(1));
     // The log is empty, so there is nothing to replay.
     let (replay, mut end_offset) = (producers.begin_load(0, TIME)?, 0);
     producers.finish_load(replay, end_offset)?;
     let mut try_produce = |bytes: Vec<u8>, outcome| {
-        match producers.begin_write(connection.check(bytes)?, end_offset, TIME)? {
+        match producers.begin_write(connection.check("orders", 0, bytes)?, end_offset, TIME)? {
             BatchDecision::Write(write) => {
                 // The log stores `write.bytes()` here, with this outcome.
                 let offsets = producers.finish_write(write, outcome, TIME)?;

@@ -4,8 +4,7 @@
 
 // [
 use kafka_coordination::producer::{
-    BatchDecision, BatchRejection, ClientBatch, PartitionProducers, PartitionProducersError,
-    RecordBatch,
+    BatchDecision, ClientBatch, PartitionProducers, PartitionProducersError, RecordBatch,
 };
 use kafka_coordination::{ErrorCode, Timestamp, WriteOutcome};
 // ]
@@ -179,11 +178,9 @@ impl Log {
         store: &Store,
         batch: ClientBatch,
         now: Timestamp,
-    ) -> Result<i64, BatchRejection> {
+    ) -> Result<i64, ErrorCode> {
         // [
-        if let Err(code) = self.ensure_loaded(store, now) {
-            return Err(self.producers.refuse(batch, code, now));
-        }
+        self.ensure_loaded(store, now)?;
         let write = match self.producers.begin_write(batch, self.end, now)? {
             BatchDecision::Write(write) => write,
             BatchDecision::Duplicate(offsets) => return Ok(offsets.start),

@@ -24,7 +24,7 @@ use kafka_coordination::fetch::{
     CacheConfig, FetchCache, FetchMetadata, FetchParams, FetchRequest, PartitionRead,
     PartitionRequest, response_topics,
 };
-use kafka_coordination::producer::{BatchRejection, PartitionProducers, ProducerConnection};
+use kafka_coordination::producer::{BatchRejection, ProducerConnection};
 use kafka_coordination::{Clock, ErrorCode, SystemClock, TopicId};
 // ]
 use log::{Log, Store};
@@ -96,29 +96,26 @@ impl Broker {
     /// Returns the base offset.
     async fn append(
         &self,
-        connection: &ProducerConnection,
+        connection: &mut ProducerConnection,
         topic: &str,
         partition: i32,
         bytes: Vec<u8>,
     ) -> Result<i64, BatchRejection> {
         // [
-        let batch = connection.check(bytes)?;
-        let mut log = match self.log(topic, partition) {
-            Ok(log) => log.lock_owned().await,
-            Err(code) => return Err(PartitionProducers::refuse_missing(batch, code)),
-        };
+        let batch = connection.check(topic, partition, bytes)?;
         // ]
+        let mut log = self.log(topic, partition)?.lock_owned().await;
         // No `await` lies inside an append, so nothing can cancel its put.
         let result = block_in_place(|| log.append(&self.store, batch, self.clock.timestamp()));
         // A load can find new batches too.
         self.append_signal.send_replace(());
-        result
+        Ok(result?)
     }
 
     /// Returns whether the client expects the response, or `None` if the connection is to be closed.
     async fn produce(
         &self,
-        connection: &ProducerConnection,
+        connection: &mut ProducerConnection,
         request: &mut Reader<'_>,
         response: &mut Writer,
     ) -> Option<bool> {
@@ -284,7 +281,7 @@ impl Broker {
     /// Handles one request after the other, until the client disconnects or sends an invalid one.
     async fn serve(&self, mut client: TcpStream) -> Option<()> {
         // [
-        let connection = ProducerConnection::new();
+        let mut connection = ProducerConnection::new();
         // ]
         loop {
             let length =
@@ -299,7 +296,7 @@ impl Broker {
             match api {
                 0 => {
                     // A client takes a response that it does not expect for an error.
-                    if !self.produce(&connection, &mut request, &mut response).await? {
+                    if !self.produce(&mut connection, &mut request, &mut response).await? {
                         continue;
                     }
                 }

@@ -234,7 +234,8 @@ fn a_put_with_an_unknown_outcome_holds_back_only_its_producer_in_its_partition()
     let other = [&1_i64.to_be_bytes(), &batch(-1, 0)[8..]].concat();
     std::fs::write(directory.0.join(SECOND_OBJECT), other).unwrap();
     let timed_out = Some((ErrorCode::RequestTimedOut.code(), -1));
-    assert_eq!([0, 1].map(|it| client.produce(&batch(8, it))), [timed_out; 2]);
+    let held = Some((ErrorCode::NotEnoughReplicas.code(), -1));
+    assert_eq!([0, 1].map(|it| client.produce(&batch(8, it))), [timed_out, held]);
     assert_eq!(client.produce_to("orders", 1, &batch(8, 0)), Some((0, 0)));
     assert_eq!(client.produce(&batch(7, 1)), Some((0, 2)));
     assert_eq!([0, 1].map(|it| client.produce(&batch(8, it))), [Some((0, 3)), Some((0, 4))]);

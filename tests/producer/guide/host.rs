@@ -1,7 +1,7 @@
 use core::error::Error;
 use core::ops::Range;
 use kafka_coordination::producer::{
-    BatchDecision, BatchRejection, PartitionProducers, ProducerConnection,
+    BatchDecision, BatchRejection, ClientBatch, PartitionProducers, ProducerConnection,
 };
 use kafka_coordination::{ErrorCode, Timestamp, WriteOutcome};
 
@@ -30,20 +30,28 @@ fn load(
     Ok(producers.finish_load(replay, log.offsets().end)?)
 }
 
-/// Steps 4 and 5, for one partition of a Produce request. The response has the first offset.
+/// Step 4, for one partition of a Produce request. The response has the first offset.
 fn produce(
-    connection: &ProducerConnection,
+    connection: &mut ProducerConnection,
+    topic: &str,
+    index: i32,
     partition: Option<(&mut impl Log, &mut PartitionProducers)>,
     bytes: Vec<u8>,
     now: Timestamp,
 ) -> Result<Range<i64>, BatchRejection> {
-    let batch = connection.check(bytes)?;
-    let Some((log, producers)) = partition else {
-        let code = ErrorCode::UnknownTopicOrPartition;
-        return Err(PartitionProducers::refuse_missing(batch, code));
-    };
+    let batch = connection.check(topic, index, bytes)?;
+    Ok(write_batch(batch, partition, now)?)
+}
+
+/// Step 5.
+fn write_batch(
+    batch: ClientBatch,
+    partition: Option<(&mut impl Log, &mut PartitionProducers)>,
+    now: Timestamp,
+) -> Result<Range<i64>, ErrorCode> {
+    let (log, producers) = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if !log.is_leader() {
-        return Err(producers.refuse(batch, ErrorCode::NotLeaderOrFollower, now));
+        return Err(ErrorCode::NotLeaderOrFollower);
     }
     if producers.needs_load()
         && let Err(error) = load(log, producers, now)
