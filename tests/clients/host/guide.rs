@@ -45,6 +45,7 @@ impl GuidePartition {
 
 impl Partition for GuidePartition {
     type Connection = ProducerConnection;
+    type Appended = ProduceResponse;
     /// The guide's code has no error for an unknown topic id.
     const MAX_PRODUCE_VERSION: i16 = 12;
 
@@ -56,7 +57,11 @@ impl Partition for GuidePartition {
         self.storage.outage = None;
     }
 
-    fn produce(
+    fn expire(&mut self, now: Timestamp) -> usize {
+        self.producers.expire(now)
+    }
+
+    fn begin_produce(
         connection: &mut ProducerConnection,
         request: ProduceRequest,
         _: &Context<'_>,
@@ -68,20 +73,33 @@ impl Partition for GuidePartition {
             for data in topic.partition_data {
                 let mut partition = topics.partition(&topic.name, data.index);
                 let parts = partition.as_mut().map(|it| (&mut it.storage, &mut it.producers));
+                let bytes = data.records?.to_vec();
+                let written = produce(connection, &topic.name, data.index, parts, bytes, now());
                 let result = PartitionProduceResponse::default().with_index(data.index);
-                results.push(match produce(connection, parts, data.records?.to_vec(), now()) {
-                    // Step 6: a broker that has stopped leading closes the connection.
-                    Ok(_) if partition.is_some_and(|it| !it.storage.is_leader()) => return None,
-                    Ok(offsets) => result.with_base_offset(offsets.start),
-                    Err(BatchRejection::Respond(code)) => {
-                        result.with_base_offset(-1).with_error_code(code.code())
-                    }
+                let failed = |code: ErrorCode| {
+                    result.clone().with_base_offset(-1).with_error_code(code.code())
+                };
+                results.push(match written {
+                    Ok(offsets) => match partition.and_then(|it| it.storage.outage) {
+                        Some(Fault::Unanswered) => return None,
+                        Some(Fault::Moved) => failed(ErrorCode::NotLeaderOrFollower),
+                        _ => result.with_base_offset(offsets.start),
+                    },
+                    Err(BatchRejection::Respond(code)) => failed(code),
                     Err(BatchRejection::Close) => return None,
                 });
             }
             let topic = TopicProduceResponse::default().with_name(topic.name);
             response.responses.push(topic.with_partition_responses(results));
         }
+        Some(response)
+    }
+
+    fn finish_produce(
+        response: ProduceResponse,
+        _: &Context<'_>,
+        _: &mut Topics<Self>,
+    ) -> Option<ProduceResponse> {
         Some(response)
     }
 }

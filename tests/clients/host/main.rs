@@ -1,5 +1,5 @@
-//! A broker for the scenarios of `../driver/linked.py`. It serves only producers, keeps its logs in
-//! memory, and has faults on command. It is no example to copy.
+//! A broker for the scenarios of `../driver/linked.py` and `../driver/expired_producers.py`. It serves
+//! only producers, keeps its logs in memory, and has faults on command. It is no example to copy.
 //!
 //! `faulty_host guide|pending|combined|queue`
 //!
@@ -17,6 +17,9 @@
 //! | `restore TOPIC` | Ends it. |
 //! | `hold TOPIC`, `release TOPIC` | In between, a connection stops at its first `Produce` for the topic. |
 //! | `held TOPIC` | Prints how many such requests have arrived. |
+//! | `slow TOPIC MS` | Each response waits that long, while the next requests begin. With `queue`, so does the commit. |
+//! | `expire TOPIC PARTITION` | Its producers expire. Prints their number. |
+//! | `errors TOPIC` | Prints the error codes in the responses to its `Produce` requests, and `closed` for each without one. |
 //! | `log TOPIC` | Prints the number at the start of each stored value, with a `;` between partitions. |
 
 #![allow(

@@ -1,13 +1,13 @@
 //! The sockets and the commands. One thread handles all requests.
 
 use crate::storage::Fault;
-use crate::topics::{NODE_ID, Partition, Topics};
+use crate::topics::{NODE_ID, Partition, Topics, now};
 use kafka_coordination::ErrorCode;
-use kafka_coordination::metadata::TopicView;
+use kafka_coordination::metadata::{ClusterImage, TopicView};
 use kafka_coordination::wire::bytes::{Bytes, BytesMut};
 use kafka_coordination::wire::dispatch::{self, Context};
 use kafka_coordination::wire::kafka_protocol::messages::{
-    ApiKey, InitProducerIdResponse, RequestKind, ResponseKind,
+    ApiKey, InitProducerIdResponse, RequestHeader, RequestKind, ResponseKind,
 };
 use kafka_coordination::wire::{Preamble, decode_request, encode_response};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,8 +15,11 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::mpsc::{self, Sender};
 use std::thread;
+use std::time::{Duration, Instant};
 
 const MAX_API_VERSIONS: i16 = 5;
+/// Twice the default of `producer.id.expiration.ms`.
+const EXPIRED_MS: i64 = 2 * 86_400_000;
 
 /// The numbers identify connections.
 enum Event {
@@ -32,6 +35,17 @@ struct Connection<P: Partition> {
     state: P::Connection,
     /// Each frame, with the topics that it has batches for.
     requests: VecDeque<(Bytes, Vec<String>)>,
+    /// The `Produce` requests that have begun, oldest first.
+    begun: VecDeque<Produce<P>>,
+}
+
+struct Produce<P: Partition> {
+    preamble: Preamble,
+    header: RequestHeader,
+    names: Vec<String>,
+    appended: P::Appended,
+    /// When it gets its response.
+    due: Instant,
 }
 
 struct Server<P: Partition> {
@@ -39,6 +53,8 @@ struct Server<P: Partition> {
     topics: Topics<P>,
     connections: BTreeMap<usize, Connection<P>>,
     held: BTreeSet<String>,
+    delays: BTreeMap<String, Duration>,
+    errors: BTreeMap<String, Vec<String>>,
     last_producer_id: i64,
 }
 
@@ -56,19 +72,27 @@ pub(crate) fn run<P: Partition>(topics: Topics<P>) {
         }
         commands.send(Event::End).unwrap();
     });
-    let (connections, held) = (BTreeMap::new(), BTreeSet::new());
-    let mut server =
-        Server { port: address.port(), topics, connections, held, last_producer_id: 0 };
-    for event in events {
-        match event {
-            Event::Command(line) => println!("{}", server.execute(&line)),
-            Event::Connected(id, socket) => {
-                let (state, requests) = Default::default();
-                server.connections.insert(id, Connection { socket, state, requests });
+    let mut server = Server {
+        port: address.port(),
+        topics,
+        connections: BTreeMap::new(),
+        held: BTreeSet::new(),
+        delays: BTreeMap::new(),
+        errors: BTreeMap::new(),
+        last_producer_id: 0,
+    };
+    loop {
+        // The thread that accepts never ends, so an error is a timeout.
+        match events.recv_timeout(server.time_to_next_response()) {
+            Ok(Event::Command(line)) => println!("{}", server.execute(&line)),
+            Ok(Event::Connected(id, socket)) => {
+                let (state, requests, begun) = Default::default();
+                server.connections.insert(id, Connection { socket, state, requests, begun });
             }
-            Event::Request(id, frame) => server.receive(id, frame),
-            Event::Disconnected(id) => _ = server.connections.remove(&id),
-            Event::End => return,
+            Ok(Event::Request(id, frame)) => server.receive(id, frame),
+            Ok(Event::Disconnected(id)) => _ = server.connections.remove(&id),
+            Ok(Event::End) => return,
+            Err(_) => {}
         }
         server.serve_connections();
     }
@@ -96,7 +120,24 @@ fn read_frame(socket: &mut TcpStream) -> io::Result<Bytes> {
     Ok(frame.into())
 }
 
+fn send(socket: &mut TcpStream, preamble: Preamble, response: &ResponseKind) -> Option<()> {
+    let mut bytes = BytesMut::new();
+    encode_response(preamble, response, &mut bytes).unwrap();
+    let length = u32::try_from(bytes.len()).unwrap().to_be_bytes();
+    socket.write_all(&[&length, &*bytes].concat()).ok()
+}
+
+fn context<'a>(header: &'a RequestHeader, image: &'a ClusterImage) -> Context<'a> {
+    Context::new(header, Ipv4Addr::LOCALHOST.into(), image, 1, 1)
+}
+
 impl<P: Partition> Server<P> {
+    fn time_to_next_response(&self) -> Duration {
+        let next =
+            self.connections.values().filter_map(|it| it.begun.front()).map(|it| it.due).min();
+        next.map_or(Duration::MAX, |it| it.saturating_duration_since(Instant::now()))
+    }
+
     /// Returns the line to print.
     fn execute(&mut self, line: &str) -> String {
         let topics = &mut self.topics;
@@ -121,6 +162,14 @@ impl<P: Partition> Server<P> {
                 let held = requests.filter(|(_, names)| names.iter().any(|it| it == name));
                 return held.count().to_string();
             }
+            ["slow", name, ms] => {
+                self.delays.insert(name.into(), Duration::from_millis(ms.parse().unwrap()));
+            }
+            ["expire", name, index] => {
+                let partition = topics.partition(name, index.parse().unwrap()).unwrap();
+                return partition.expire(now().saturating_add(EXPIRED_MS)).to_string();
+            }
+            ["errors", name] => return self.errors.entry(name.into()).or_default().join(" "),
             ["log", name] => {
                 let logs = topics.partitions(name).iter_mut().map(|it| {
                     it.storage().numbers().map(|it| it.to_string()).collect::<Vec<_>>().join(" ")
@@ -153,31 +202,83 @@ impl<P: Partition> Server<P> {
         }
     }
 
-    /// Responds to the requests before the first that is held. `None` closes the connection.
+    /// Sends the responses that are due, and begins the requests before the first that is held. `None`
+    /// closes the connection.
     fn serve(&mut self, connection: &mut Connection<P>) -> Option<()> {
-        while let Some((_, names)) = connection.requests.front()
-            && !names.iter().any(|it| self.held.contains(it))
-        {
-            let (frame, names) = connection.requests.pop_front()?;
-            let preamble = Preamble::read(&frame).unwrap();
-            let response = self.respond(preamble, frame, &mut connection.state);
-            for name in names {
-                self.topics.create_if_announced(&name);
+        let Connection { socket, state, requests, begun } = connection;
+        loop {
+            if begun.front().is_some_and(|it| it.due <= Instant::now()) {
+                self.finish_produce(begun.pop_front()?, socket)?;
+                continue;
             }
-            let mut bytes = BytesMut::new();
-            encode_response(preamble, &response?, &mut bytes).unwrap();
-            let length = u32::try_from(bytes.len()).unwrap().to_be_bytes();
-            connection.socket.write_all(&[&length, &*bytes].concat()).ok()?;
+            let Some((frame, names)) = requests.front() else { return Some(()) };
+            let preamble = Preamble::read(frame).unwrap();
+            let is_produce = preamble.api_key == ApiKey::Produce as i16;
+            if names.iter().any(|it| self.held.contains(it)) || !is_produce && !begun.is_empty() {
+                return Some(());
+            }
+            let (frame, names) = requests.pop_front()?;
+            if is_produce {
+                begun.push_back(self.begin_produce(preamble, frame, names, state)?);
+            } else {
+                send(socket, preamble, &self.respond(preamble, frame))?;
+            }
         }
-        Some(())
     }
 
+    fn begin_produce(
+        &mut self,
+        preamble: Preamble,
+        frame: Bytes,
+        names: Vec<String>,
+        state: &mut P::Connection,
+    ) -> Option<Produce<P>> {
+        let (header, RequestKind::Produce(request)) = decode_request(frame).unwrap() else {
+            unreachable!("the preamble has the API");
+        };
+        let image = self.topics.own_image.clone();
+        let appended =
+            P::begin_produce(state, request, &context(&header, &image), &mut self.topics);
+        for name in &names {
+            self.topics.create_if_announced(name);
+        }
+        let appended = self.note_close(&names, appended)?;
+        let delay = names.iter().filter_map(|it| self.delays.get(it)).max();
+        let due = Instant::now() + delay.copied().unwrap_or_default();
+        Some(Produce { preamble, header, names, appended, due })
+    }
+
+    fn finish_produce(&mut self, produce: Produce<P>, socket: &mut TcpStream) -> Option<()> {
+        let Produce { preamble, header, names, appended, .. } = produce;
+        let image = self.topics.own_image.clone();
+        let response = P::finish_produce(appended, &context(&header, &image), &mut self.topics);
+        let response = self.note_close(&names, response)?;
+        let partitions = response.responses.iter().flat_map(|it| &it.partition_responses);
+        for failed in partitions.filter(|it| it.error_code != ErrorCode::None.code()) {
+            self.note_error(&names, &failed.error_code.to_string());
+        }
+        send(socket, preamble, &response.into())
+    }
+
+    fn note_close<T>(&mut self, names: &[String], result: Option<T>) -> Option<T> {
+        if result.is_none() {
+            self.note_error(names, "closed");
+        }
+        result
+    }
+
+    fn note_error(&mut self, names: &[String], error: &str) {
+        for name in names {
+            self.errors.entry(name.clone()).or_default().push(error.into());
+        }
+    }
+
+    /// For any request but `Produce`.
     fn respond(
         &mut self,
         Preamble { api_key, api_version, .. }: Preamble,
         frame: Bytes,
-        connection: &mut P::Connection,
-    ) -> Option<ResponseKind> {
+    ) -> ResponseKind {
         if api_key == ApiKey::ApiVersions as i16 {
             let apis = [
                 (ApiKey::ApiVersions, 0..=MAX_API_VERSIONS),
@@ -190,14 +291,13 @@ impl<P: Partition> Server<P> {
             let is_served = api_version <= MAX_API_VERSIONS;
             let error = if is_served { ErrorCode::None } else { ErrorCode::UnsupportedVersion };
             let response = dispatch::api_versions_response(api_version, apis, &[]);
-            return Some(response.with_error_code(error.code()).into());
+            return response.with_error_code(error.code()).into();
         }
         let (header, request) = decode_request(frame).unwrap();
-        let context = |image| Context::new(&header, Ipv4Addr::LOCALHOST.into(), image, 1, 1);
-        Some(match request {
+        match request {
             RequestKind::Metadata(request) => {
                 let image = &self.topics.cluster_image;
-                let (context, topics) = (context(image), image.topics());
+                let (context, topics) = (context(&header, image), image.topics());
                 let brokers = [(NODE_ID, "127.0.0.1", self.port)];
                 let leader = |_: TopicView<'_>, _| Some((NODE_ID, 0));
                 dispatch::metadata(&request, &context, "faulty", &brokers, topics, leader).0.into()
@@ -207,11 +307,7 @@ impl<P: Partition> Server<P> {
                 let response = InitProducerIdResponse::default().with_producer_epoch(0);
                 response.with_producer_id(self.last_producer_id.into()).into()
             }
-            RequestKind::Produce(request) => {
-                let image = self.topics.own_image.clone();
-                P::produce(connection, request, &context(&image), &mut self.topics)?.into()
-            }
             other => panic!("only producers are served: {other:?}"),
-        })
+        }
     }
 }

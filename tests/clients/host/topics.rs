@@ -17,6 +17,8 @@ pub(crate) fn now() -> Timestamp {
 /// A partition of one kind of host.
 pub(crate) trait Partition: Sized {
     type Connection: Default;
+    /// A `Produce` whose batches are appended, and which has no response yet.
+    type Appended;
     const MAX_PRODUCE_VERSION: i16;
 
     fn storage(&mut self) -> &mut Storage;
@@ -24,10 +26,20 @@ pub(crate) trait Partition: Sized {
     /// Ends an outage.
     fn restore(&mut self);
 
+    /// Expires the producers as at that time, and returns their number.
+    fn expire(&mut self, now: Timestamp) -> usize;
+
     /// `None` closes the connection.
-    fn produce(
+    fn begin_produce(
         connection: &mut Self::Connection,
         request: ProduceRequest,
+        context: &Context<'_>,
+        topics: &mut Topics<Self>,
+    ) -> Option<Self::Appended>;
+
+    /// The connection's later requests may have begun meanwhile. `None` closes the connection.
+    fn finish_produce(
+        appended: Self::Appended,
         context: &Context<'_>,
         topics: &mut Topics<Self>,
     ) -> Option<ProduceResponse>;
