@@ -20,6 +20,7 @@ import compatibility
 import diskless
 import exactly_once
 import expected
+import expired_producers
 import groups
 import hosts
 import in_process
@@ -32,6 +33,7 @@ import operator_tools
 import own_tests
 import pattern
 import refusals
+import refused_transactions
 import released
 import restart
 import rolling
@@ -72,6 +74,8 @@ IN_EACH_TURN = (
     "diskless-s3",
     "refusals-node",
     "refusals-diskless",
+    refused_transactions.PREFIX,
+    expired_producers.PREFIX,
     linked.IN_CI,
     table.PREFIX,
 )
@@ -246,6 +250,8 @@ def in_memory(run_scenario, commands, record, program):
     if is_example:
         addresses.run_scenarios(run_scenario, kinds, program)
         late_requests.run_scenarios(run_scenario, commands, program)
+        refused_transactions.run_scenarios(run_scenario, commands, program)
+        expired_producers.run_scenarios(run_scenario, commands)
 
 
 def at_limits(run_scenario: Callable[..., None]) -> None:

@@ -8,6 +8,7 @@ import compatibility
 import consumer_situations
 import diskless
 import exactly_once
+import expired_producers
 import groups
 import hosts
 import in_process
@@ -20,6 +21,7 @@ import operator_tools
 import own_tests
 import pattern
 import refusals
+import refused_transactions
 import released
 import restart
 import rolling
@@ -71,6 +73,7 @@ DESCRIPTIONS: Descriptions = {
     "late-commits": late_requests.commits_without_fault,
     "late-pool": late_requests.pool,
     "linked": linked.run_scenarios,
+    "expired-producer": expired_producers.run_scenarios,
     "host-stored-groups": stored_groups.kills,
     "host-broker-layer": broker_layer.copies,
     "host-broker-layer-descriptors": broker_layer.idle_connections,
@@ -88,6 +91,7 @@ DESCRIPTIONS: Descriptions = {
     "refusals-node": refusals.of_single_node,
     "refusals-cluster": refusals.of_cluster,
     "refusals-diskless": refusals.of_diskless,
+    "refused-transaction": refused_transactions.run_scenarios,
     "test-broker-faults": in_process.faults,
     "test-broker-login": in_process.login,
     "standalone-kcat": "The same as `compatibility`, for kcat.",

@@ -66,10 +66,10 @@ def _old_java(version: str) -> list[str]:
     return java("Client", jars=jars)
 
 
-def _kafkajs() -> list[str]:
+def _node(package: str, program: str) -> list[str]:
     directory = WORK / "node"
-    _run("npm", "install", "--prefix", str(directory), "--ignore-scripts", "--no-audit", "--no-fund", "kafkajs@2.2.4")
-    return ["env", f"NODE_PATH={directory / 'node_modules'}", "node", str(HERE / "node" / "client.js")]
+    _run("npm", "install", "--prefix", str(directory), "--ignore-scripts", "--no-audit", "--no-fund", package)
+    return ["env", f"NODE_PATH={directory / 'node_modules'}", "node", str(HERE / "node" / program)]
 
 
 def _kcat() -> list[str]:
@@ -148,15 +148,19 @@ KAFKA_PYTHON = Kind("kafka-python", "kafka-python", "name", False, False, lambda
 CONFLUENT = Kind("confluent-kafka", "confluent-kafka-python", "", False, False, lambda: _python("confluent_client.py"))
 KINDS = [JAVA, FRANZ_GO, KAFKA_PYTHON, CONFLUENT]
 
-# These clients run only the scenario `compatibility`, and kafkajs the situations too.
+# These clients run the scenario `compatibility`, and few others.
 JAVA_2_8 = Kind("kafka-clients-2.8", JAVA.software, "name", True, False, partial(_old_java, "2.8.2"))
 JAVA_3_7 = Kind("kafka-clients-3.7", JAVA.software, "id", True, False, partial(_old_java, "3.7.2"))
 KCAT = Kind("kcat", "librdkafka", "", False, False, _kcat)
-KAFKAJS = Kind("kafkajs", "", "", False, False, _kafkajs)
+KAFKAJS = Kind("kafkajs", "", "", False, False, partial(_node, "kafkajs@2.2.4", "client.js"))
 OLD_KINDS = [JAVA_2_8, JAVA_3_7, KCAT, KAFKAJS]
 
-# These clients run only the situations.
+# These clients run only the situations, and sarama `expired-producer` too.
 SARAMA = Kind("sarama", "sarama", "", False, False, partial(_go_library, "sarama"))
 KAFKA_GO = Kind("kafka-go", "", "", False, False, partial(_go_library, "kafka-go"))
 AIOKAFKA = Kind("aiokafka", "aiokafka", "", False, False, partial(_python, "aiokafka_application.py"))
-ALL_KINDS = [*KINDS, *OLD_KINDS, SARAMA, KAFKA_GO, AIOKAFKA]
+
+# It runs only `expired-producer`. Version 2 needs Node.js 22.
+_platformatic = partial(_node, "@platformatic/kafka@1.35.0", "platformatic_application.js")
+PLATFORMATIC = Kind("platformatic", "", "", False, False, _platformatic)
+ALL_KINDS = [*KINDS, *OLD_KINDS, SARAMA, KAFKA_GO, AIOKAFKA, PLATFORMATIC]

@@ -18,6 +18,7 @@ from broker import Broker
 from broker_layer import Brokers
 from client import COMMAND_SECONDS, Client, Failed
 from hosts import frame
+from in_process import TestBroker
 from kinds import CONFLUENT, KAFKA_GO, Kind, sibling
 from launcher import Launcher
 from report import Report
@@ -33,30 +34,41 @@ class Delayed:
     """A request that the network has not delivered yet. The broker still has its connection."""
 
     def __init__(self, request: bytes, client: socket.socket, broker: socket.socket) -> None:
-        self._request, self._client, self._broker = request, client, broker
+        self.request, self.client, self.broker = request, client, broker
+        self.api, self.version = unpack_from(">hh", request, 4)
+
+    def await_next(self) -> "Delayed":
+        """Holds back the next request of the connection too."""
+        self.client.settimeout(COMMAND_SECONDS)
+        with suppress(OSError):
+            if request := frame(self.client):
+                self.client.settimeout(None)
+                return Delayed(request, self.client, self.broker)
+        raise Failed("the client has pipelined no further request")
 
     def break_connection(self) -> None:
         """Only the client notices it."""
-        self._client.shutdown(socket.SHUT_RDWR)
+        self.client.shutdown(socket.SHUT_RDWR)
 
     def deliver(self) -> None:
         """Returns when the broker has responded. The close comes only then."""
-        with self._broker:
-            self._broker.sendall(self._request)
-            if not frame(self._broker):
+        with self.broker:
+            self.broker.sendall(self.request)
+            if not frame(self.broker):
                 raise Failed("the late request has got no response")
 
     def deliver_with_close(self) -> None:
         # The close goes into the packet of the request.
-        with self._broker:
-            self._broker.sendall(self._request, socket.MSG_MORE)
+        with self.broker:
+            self.broker.sendall(self.request, socket.MSG_MORE)
 
 
 class DelayingProxy:
     """A proxy that can hold one request back. It puts its own port into the responses that name the broker."""
 
-    def __init__(self, start: Callable[[Path], Broker | Brokers | Example], log: Path) -> None:
-        self.direct = start(log).address
+    def __init__(self, start: Callable[[Path], Broker | Brokers | Example | TestBroker], log: Path) -> None:
+        self.broker = start(log)
+        self.direct = self.broker.address
         self._listener = socket.create_server((HOST, 0))
         port, direct_port = self._listener.getsockname()[1], int(self.direct.rpartition(":")[2])
         self.address = f"{HOST}:{port}"
@@ -71,6 +83,17 @@ class DelayingProxy:
         cause()
         diskless.wait(f"a request of the API {api} is sent", lambda: bool(self._delayed))
         return self._delayed.pop()
+
+    def forward(self, delayed: Delayed) -> bytes:
+        """Delivers a request, and its response to the client. Returns that response."""
+        with suppress(OSError):
+            if response := self._exchange(delayed.request, delayed.client, delayed.broker):
+                return response
+        raise Failed("a delayed request has lost its connection")
+
+    def resume(self, delayed: Delayed) -> None:
+        """Serves the later requests of its connection."""
+        threading.Thread(target=self._serve, args=(delayed.client, delayed.broker), daemon=True).start()
 
     def stop(self) -> None:
         """Does nothing: the broker is killed when the scenario ends."""
@@ -90,12 +113,16 @@ class DelayingProxy:
                     self._delayed_api = None
                     self._delayed.append(Delayed(request, client, broker))
                     return
-                broker.sendall(request)
-                if not (response := frame(broker)):
+                if not self._exchange(request, client, broker):
                     break
-                client.sendall(response.replace(*self._endpoints))
         client.close()
         broker.close()
+
+    def _exchange(self, request: bytes, client: socket.socket, broker: socket.socket) -> bytes:
+        broker.sendall(request)
+        response = frame(broker)
+        client.sendall(response.replace(*self._endpoints))
+        return response
 
 
 def _committer(launcher: Launcher, proxy: DelayingProxy, topic: str) -> Client:

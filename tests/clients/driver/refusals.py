@@ -55,6 +55,11 @@ class Error(IntEnum):
     UNKNOWN_TOPIC_ID = 100
 
 
+def first_error(version: int, response: bytes) -> int:
+    """The first partition's error in a flexible Produce response. It follows the topic's id or name, and the index."""
+    return unpack_from(">h", response, 15 + (16 if version >= 13 else response[10]))[0]
+
+
 class HoldingProxy(LossyProxy):
     """Delays a connection's first refusal, and the requests behind it, until it is released.
 
@@ -72,8 +77,7 @@ class HoldingProxy(LossyProxy):
         api, version = unpack_from(">hh", request, 4)
         if api != PRODUCE:
             return response
-        # The first partition's error, in a flexible version: it follows the topic's id or name, and the index.
-        (error,) = unpack_from(">h", response, 15 + (16 if version >= 13 else response[10]))
+        error = first_error(version, response)
         self.errors += bool(error)
         errors = getattr(self._connection, "errors", 0)
         if error and not self.is_open.is_set():

@@ -11,7 +11,10 @@ const RECORDS_PER_CALL = 25
 const [broker, mode] = process.argv.slice(2)
 // Standard output is the driver's.
 const kafka = new Kafka({ brokers: [broker], logCreator: () => entry => console.error(JSON.stringify(entry.log)) })
-const producer = kafka.producer({ createPartitioner: Partitioners.DefaultPartitioner, idempotent: mode === 'idempotent' })
+// This mode is idempotent too, and does not wait for a call before the next.
+const isConcurrent = mode === 'concurrent'
+const idempotent = isConcurrent || mode === 'idempotent'
+const producer = kafka.producer({ createPartitioner: Partitioners.DefaultPartitioner, idempotent })
 
 /** @param {unknown} error */
 const oneLine = error => String(error).replaceAll('\n', ' ')
@@ -27,10 +30,11 @@ const commands = {
     })
     while (all.length > 0) {
       const messages = all.splice(0, RECORDS_PER_CALL)
-      await producer.send({ topic, messages }).then(
+      const reported = producer.send({ topic, messages }).then(
         () => messages.forEach(({ value }) => console.log(`delivered ${value.readInt32BE()}`)),
         error => messages.forEach(({ value }) => console.log(`failed ${value.readInt32BE()} ${oneLine(error)}`)),
       )
+      if (!isConcurrent) await reported
     }
   },
   async subscribe([topic]) {

@@ -1,0 +1,37 @@
+// @ts-check
+// An application with an idempotent producer of @platformatic/kafka. It has only the command `send` of ../driver/applications.py.
+'use strict'
+
+const readline = require('node:readline')
+const { Producer } = require('@platformatic/kafka')
+
+const [broker, mode] = process.argv.slice(2)
+const producer = new Producer({ clientId: 'application', bootstrapBrokers: [broker], idempotent: mode === 'idempotent' })
+
+/** @param {string[]} words */
+async function send([topic, from, count, size, keys]) {
+  const numbers = Array.from({ length: Number(count) }, (_, index) => Number(from) + index)
+  const messages = numbers.map(number => {
+    const value = Buffer.alloc(Number(size))
+    value.writeInt32BE(number)
+    return { topic, key: Buffer.from(String(number % Number(keys))), value }
+  })
+  // This version advances its sequences with the response, so two calls at a time would use the same ones.
+  await producer.send({ messages }).then(
+    () => numbers.forEach(number => console.log(`delivered ${number}`)),
+    error => numbers.forEach(number => console.log(`failed ${number} ${String(error).replaceAll('\n', ' ')}`)),
+  )
+}
+
+async function main() {
+  console.log('done')
+  for await (const line of readline.createInterface({ input: process.stdin })) {
+    const [command, ...words] = line.split(' ')
+    if (command !== 'send') throw new Error(`unknown command ${line}`)
+    await send(words)
+    console.log('done')
+  }
+  process.exit()
+}
+
+main()
