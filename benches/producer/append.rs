@@ -4,7 +4,7 @@ use crate::timing::measure;
 use criterion::Criterion;
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
-    Content, Origin, ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict,
+    Attempt, Content, Origin, ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict,
 };
 use std::hint::black_box;
 
@@ -95,7 +95,7 @@ fn append(states: &mut ProducerStates, producer_id: i64, sequence: i32) -> bool 
         },
         position: None,
     };
-    let mut append = states.begin(Origin::Client);
+    let mut append = states.begin(Origin::Client(Attempt::WITHOUT_CONNECTION));
     let verdict = states.push(&mut append, &batch).expect("no gap");
     if matches!(black_box(verdict), ProducerVerdict::Duplicate(_)) {
         return true;

@@ -20,14 +20,15 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     for size in [100, 1_000, 16_000] {
         let batches: Vec<_> = (0..BATCHES).map(|it| batch(it * RECORDS, size)).collect();
 
-        let (connection, mut producers) = (ProducerConnection::new(), PartitionProducers::new(1));
+        let (mut connection, mut producers) =
+            (ProducerConnection::new(), PartitionProducers::new(1));
         let replay = producers.begin_load(0, NOW).expect("no write");
         producers.finish_load(replay, 0).expect("an empty log");
         let (mut next, mut end) = (batches.iter().cycle(), 0);
         let case = || {
             // Like a part of a request's frame, the batch shares its buffer.
             let bytes = black_box(next.next().expect("a cycle").clone());
-            let batch = connection.check(bytes).expect("a valid batch");
+            let batch = connection.check("orders", 0, bytes).expect("a valid batch");
             let Ok(BatchDecision::Write(write)) = producers.begin_write(batch, end, NOW) else {
                 unreachable!("each batch is the next one");
             };

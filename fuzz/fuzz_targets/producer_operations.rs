@@ -11,8 +11,8 @@ mod partition_producers;
 use input::Input;
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
-    Content, EndMarker, EpochBump, Guard, MarkerKind, Origin, ProducerBatch, ProducerConfig,
-    ProducerStates, ProducerVerdict, Snapshot, TransactionVersion,
+    Attempt, Content, EndMarker, EpochBump, Guard, MarkerKind, Origin, ProducerBatch,
+    ProducerConfig, ProducerStates, ProducerVerdict, Snapshot, TransactionVersion,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -61,8 +61,12 @@ fuzz_target!(|bytes: &[u8]| {
         let before = states.export();
         match input.byte() % 12 {
             0..=5 => {
-                let origin =
-                    [Origin::Client, Origin::Coordinator, Origin::Replication, Origin::RaftLeader];
+                let origin = [
+                    Origin::Client(Attempt::WITHOUT_CONNECTION),
+                    Origin::Coordinator,
+                    Origin::Replication,
+                    Origin::RaftLeader,
+                ];
                 let flags = input.byte();
                 let guard = std::num::NonZeroU64::new(u64::from(flags >> 4)).map(Guard::new);
                 let mut append = states.begin(origin[usize::from(flags & 3)]).with_guard(guard);

@@ -3,10 +3,10 @@
 
 use crate::input::Input;
 use kafka_coordination::producer::{
-    BatchDecision, BatchHeader, ClientBatch, PartitionProducers, ProducerConnection, RecordBatch,
-    encode_records,
+    BatchDecision, BatchHeader, ClientBatch, PartitionProducers, ProducerConnection, Receipt,
+    RecordBatch, encode_records,
 };
-use kafka_coordination::{ErrorCode, Timestamp, WriteOutcome};
+use kafka_coordination::{Timestamp, WriteOutcome};
 
 #[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
 fn batch(input: &mut Input<'_>, base_offset: i64) -> Vec<u8> {
@@ -29,14 +29,11 @@ fn batch(input: &mut Input<'_>, base_offset: i64) -> Vec<u8> {
     bytes
 }
 
-fn code(input: &mut Input<'_>) -> ErrorCode {
-    ErrorCode::from_code(input.byte().into()).unwrap_or(ErrorCode::KafkaStorageError)
-}
-
 pub(crate) fn run(mut input: Input<'_>) {
     let mut producers = PartitionProducers::new(1);
     let mut connections: [ProducerConnection; 2] = Default::default();
     let mut checked: Vec<ClientBatch> = Vec::new();
+    let mut receipts = Vec::new();
     let mut write = None;
     let mut replay = None;
     let mut log = Vec::new();
@@ -58,10 +55,16 @@ pub(crate) fn run(mut input: Input<'_>) {
                 Ok(BatchDecision::Busy(batch)) => checked.push(batch),
                 Err(_) => {}
             },
-            (4, Some(batch)) => _ = producers.refuse(batch, code(&mut input), now),
-            (5, Some(batch)) => _ = PartitionProducers::refuse_missing(batch, code(&mut input)),
-            (6, Some(batch)) => _ = batch.reject(code(&mut input)),
-            (0..=9, _) => checked.extend(connection.check(batch(&mut input, 0)).ok()),
+            (4, Some(batch)) => drop(batch),
+            (5 | 6, Some(mut batch)) => {
+                receipts.push(batch.take_receipt());
+                checked.push(batch);
+            }
+            (7, _) => receipts.pop().into_iter().for_each(Receipt::confirm),
+            (0..=9, _) => {
+                let partition = i32::from(input.byte() & 1);
+                checked.extend(connection.check("orders", partition, batch(&mut input, 0)).ok());
+            }
             (10..=12, _) => {
                 let Some(write) = write.take() else { continue };
                 let outcome =

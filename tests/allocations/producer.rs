@@ -1,10 +1,13 @@
-//! Appends and expiration in the producer state of a partition, and its memory.
+//! Appends and expiration in the producer state of a partition, the notes of a connection, and the
+//! memory of both.
 
 use crate::allocations;
+use bytes::Bytes;
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
-    Content, EndMarker, MarkerKind, Origin, ProducerBatch, ProducerConfig, ProducerStates,
-    ProducerVerdict, SnapshotEntry, TransactionVersion, Verify,
+    Attempt, BatchHeader, Content, EndMarker, MarkerKind, Origin, ProducerBatch, ProducerConfig,
+    ProducerConnection, ProducerStates, ProducerVerdict, SnapshotEntry, TransactionVersion, Verify,
+    encode_records,
 };
 
 const NOW: Timestamp = Timestamp::from_millis(1_000);
@@ -49,7 +52,7 @@ fn commit_marker(producer_id: i64, offset: i64) -> ProducerBatch {
 /// coordinator, and several batches from replication.
 fn append_batches(states: &mut ProducerStates, batches: &[ProducerBatch]) {
     let origin = match batches {
-        [batch] if !batch.is_marker() => Origin::Client,
+        [batch] if !batch.is_marker() => Origin::Client(Attempt::WITHOUT_CONNECTION),
         [_] => Origin::Coordinator,
         _ => Origin::Replication,
     };
@@ -72,7 +75,7 @@ fn batches_in_sequence_and_duplicates_allocate_nothing() {
                 for producer in (0..producers).step_by(997) {
                     let batch = data_batch(producer, sequence, states.map_end_offset(), false);
                     append_batches(&mut states, &[batch]);
-                    let mut append = states.begin(Origin::Client);
+                    let mut append = states.begin(Origin::Client(Attempt::WITHOUT_CONNECTION));
                     let retry = states.push(&mut append, &batch_at_log_end(&batch, &states));
                     assert!(matches!(retry, Ok(ProducerVerdict::Duplicate(_))));
                 }
@@ -191,4 +194,73 @@ fn a_new_producer_at_the_limit_does_not_scan_the_others() {
     });
     assert_eq!(states.producer_count(), max as usize);
     assert!(count < 20, "{count} allocations for 1000 producers");
+}
+
+/// The bound of the docs for a connection's memory, for each note.
+const NOTE_BYTES: i64 = 210;
+
+/// It shares its buffer already, so a clone allocates nothing.
+fn client_batch(base_sequence: i32) -> Bytes {
+    let header =
+        BatchHeader { producer_id: 7, producer_epoch: 0, base_sequence, ..BatchHeader::new(NOW) };
+    Bytes::from_owner(encode_records(header, [(&b"key"[..], None)]).unwrap())
+}
+
+#[test]
+fn a_connection_with_1000_partitions_allocates_only_for_their_first_batches() {
+    let batches: Vec<_> = (0..20).map(client_batch).collect();
+    let (mut connection, mut receipts) = (ProducerConnection::new(), Vec::new());
+    // Each partition has five batches in flight.
+    let mut round = |batches: &[Bytes]| {
+        for (bytes, partition) in batches.iter().flat_map(|it| (0..1_000).map(move |p| (it, p))) {
+            let mut batch = connection.check("orders", partition, bytes.clone()).unwrap();
+            receipts.push(batch.take_receipt());
+        }
+        while let Some(receipt) = receipts.pop() {
+            receipt.confirm();
+        }
+    };
+    round(&batches[..5]);
+    assert_eq!(allocations(|| batches[5..].chunks(5).for_each(&mut round)), 0);
+}
+
+#[test]
+fn a_note_stays_within_its_size_in_any_order_of_the_partitions() {
+    let bytes = client_batch(0);
+    // Ascending and descending keys leave the nodes of the table half empty.
+    for (notes, step) in
+        [100, 1_000, 3_000].into_iter().flat_map(|it| [1, -1, 7_919].map(|s| (it, s)))
+    {
+        let (mut connection, mut batches) = (ProducerConnection::new(), Vec::with_capacity(3_000));
+        let memory = allocation_counter::measure(|| {
+            let partitions = (0..notes).map(|it: i32| (it * step).rem_euclid(notes));
+            batches.extend(
+                partitions.map(|it| connection.check("orders", it, bytes.clone()).unwrap()),
+            );
+        });
+        let each = memory.bytes_current / i64::from(notes);
+        println!("{each} bytes for each of {notes} notes, in steps of {step}");
+        assert!(each <= NOTE_BYTES, "{each} bytes for each of {notes} notes");
+    }
+}
+
+#[test]
+fn the_notes_of_a_connection_stay_within_their_bound_whatever_its_client_sends() {
+    const NOTES_MAX: i64 = 1_024 + 1_024 / 8;
+    let bytes = client_batch(0);
+    // All batches fail, some do, or none does.
+    for failure_interval in [1, 20, i32::MAX] {
+        let mut connection = ProducerConnection::new();
+        let memory = allocation_counter::measure(|| {
+            for partition in 1..30_000 {
+                if let Ok(mut batch) = connection.check("orders", partition, bytes.clone())
+                    && partition % failure_interval != 0
+                {
+                    batch.take_receipt().confirm();
+                }
+            }
+        });
+        println!("at most {} bytes if each {failure_interval}th batch fails", memory.bytes_max);
+        assert!(memory.bytes_max <= (NOTES_MAX * NOTE_BYTES).unsigned_abs(), "{memory:?}");
+    }
 }

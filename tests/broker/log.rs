@@ -5,7 +5,7 @@ use kafka_coordination::broker::{
     IsolationLevel, LogError, LogValidator, PartitionLog, RecordCodec, RecordSummary,
 };
 use kafka_coordination::producer::{
-    BatchHeader, Compression, FirstSequence, ProducerConfig, RecordBatch, TimestampType,
+    Attempt, BatchHeader, Compression, FirstSequence, ProducerConfig, RecordBatch, TimestampType,
     encode_records,
 };
 use kafka_coordination::transaction::ProducerKey;
@@ -90,7 +90,9 @@ fn a_stored_batch_has_its_offset_epoch_timestamp_and_a_valid_checksum() {
         let mut validator = LogValidator::default();
         validator.timestamp_type = timestamp_type;
         let batch = validator.validate(&bytes, 12, later, &mut reverse).unwrap();
-        let appended = replica.log.append(&batch, None, later, |it| replica.disk.store(it));
+        let appended = replica
+            .log
+            .append(&batch, Attempt::WITHOUT_CONNECTION, None, later, |it| replica.disk.store(it));
         assert_eq!(appended.unwrap().offsets, 40..41);
         let stored = replica.disk.read().next().unwrap();
         stored.check_checksum().unwrap();
@@ -117,10 +119,11 @@ fn the_append_time_follows_the_order_of_appends_and_not_of_validations() {
         let [validated, now] = [validated_ms, appended_ms].map(|it| NOW.saturating_add(it));
         let batch = validator.validate(&bytes, 12, validated, &mut |_, _| None).unwrap();
         let mut stored = Vec::new();
-        let appended = replica.log.append(&batch, None, now, |batch| {
-            stored = batch.parts().concat();
-            Ok(())
-        });
+        let appended =
+            replica.log.append(&batch, Attempt::WITHOUT_CONNECTION, None, now, |batch| {
+                stored = batch.parts().concat();
+                Ok(())
+            });
         let stored = RecordBatch::read(&stored).unwrap();
         stored.check_checksum().unwrap();
         assert_eq!((appended.unwrap().max_timestamp, stored.header().max_timestamp), (now, now));

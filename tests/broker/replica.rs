@@ -3,7 +3,9 @@
 use kafka_coordination::broker::{
     Admitted, Appended, IsolationLevel, LogBatch, LogError, LogValidator, PartitionLog, ValidBatch,
 };
-use kafka_coordination::producer::{BatchHeader, ProducerConfig, RecordBatch, encode_records};
+use kafka_coordination::producer::{
+    Attempt, BatchHeader, ProducerConfig, RecordBatch, encode_records,
+};
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::{ErrorCode, Timestamp, TopicPartition};
 
@@ -67,7 +69,9 @@ impl Replica {
         batch: &ValidBatch<'_>,
         admitted: Option<Admitted>,
     ) -> Result<Appended, LogError> {
-        self.log.append(batch, admitted, NOW, |batch| self.disk.store(batch))
+        self.log.append(batch, Attempt::WITHOUT_CONNECTION, admitted, NOW, |batch| {
+            self.disk.store(batch)
+        })
     }
 
     /// Advances the high watermark to the log end offset.

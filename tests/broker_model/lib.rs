@@ -24,7 +24,7 @@ mod two_steps;
 use core::fmt::Debug;
 use core::hash::{Hash, Hasher};
 use kafka_coordination::Timestamp;
-use partition::{Partition, Verdict};
+use partition::{OVERTAKEN, Partition, Verdict};
 use stateright::{Checker, Model, Property};
 use std::hash::DefaultHasher;
 
@@ -84,11 +84,17 @@ impl<A> PartialEq for State<A> {
     }
 }
 
-struct Search<W: World>(W::Bounds);
+struct Search<W: World> {
+    bounds: W::Bounds,
+    has_rules_of_kafka: bool,
+}
 
 impl<W: World> Search<W> {
     fn replay(&self, path: &[W::Action]) -> (W, Verdict) {
-        let mut world = W::new(self.0);
+        let mut world = W::new(self.bounds);
+        if self.has_rules_of_kafka {
+            world.partitions().iter_mut().for_each(Partition::use_rules_of_kafka);
+        }
         let verdict = path.iter().try_for_each(|action| world.step(*action));
         (world, verdict)
     }
@@ -123,14 +129,18 @@ impl<W: World> Model for Search<W> {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![Property::always("invariants", |search: &Self, state| search.verdict(state).is_ok())]
+        vec![Property::always("invariants", |search: &Self, state| match search.verdict(state) {
+            Ok(()) => true,
+            // Those rules also give errors that clients do not simply retry. The search looks further.
+            Err(violation) => search.has_rules_of_kafka && violation != OVERTAKEN,
+        })]
     }
 }
 
 /// Visits all states. `min_states` notices a change that keeps the search from most of them.
 #[track_caller]
 fn explore<W: World>(bounds: W::Bounds, min_states: usize) {
-    let checker = Search::<W>(bounds).checker().spawn_bfs().join();
+    let checker = Search::<W> { bounds, has_rules_of_kafka: false }.checker().spawn_bfs().join();
     if let Some(path) = checker.discovery("invariants") {
         let state = path.last_state();
         panic!("{:?} after {:?}", checker.model().verdict(state), state.path);
@@ -138,4 +148,11 @@ fn explore<W: World>(bounds: W::Bounds, min_states: usize) {
     let states = checker.unique_state_count();
     println!("{states} states");
     assert!(states >= min_states, "only {states} states");
+}
+
+/// Checks the search itself: it finds the loss of a host that has no connection.
+#[track_caller]
+fn assert_rules_of_kafka_lose_a_batch<W: World>(bounds: W::Bounds) {
+    let checker = Search::<W> { bounds, has_rules_of_kafka: true }.checker().spawn_bfs().join();
+    assert!(checker.discovery("invariants").is_some(), "no batch is lost");
 }

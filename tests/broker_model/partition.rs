@@ -8,11 +8,16 @@ use kafka_coordination::TopicPartition;
 use kafka_coordination::broker::{
     Appended, LogValidator, PartitionLog, PendingCheckpoint, ValidBatch,
 };
-use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
+use kafka_coordination::producer::{
+    Attempt, BatchHeader, ProducerConnection, Receipt, RecordBatch, encode_records,
+};
 use std::sync::LazyLock;
 
 /// The invariant that is violated, if any.
 pub(super) type Verdict = Result<(), &'static str>;
+
+/// The violation after which a client takes a lost batch for delivered.
+pub(super) const OVERTAKEN: &str = "a batch has overtaken another";
 
 pub(super) const fn ensure(condition: bool, violation: &'static str) -> Verdict {
     if condition { Ok(()) } else { Err(violation) }
@@ -29,16 +34,16 @@ pub(super) enum Batch {
     Other,
 }
 
+static BYTES: LazyLock<[Vec<u8>; 3]> = LazyLock::new(|| {
+    [(1, 0, 2), (1, 2, 1), (2, 0, 1)].map(|(producer_id, base_sequence, count)| {
+        let header = BatchHeader::new(NOW);
+        let header = BatchHeader { producer_id, producer_epoch: 0, base_sequence, ..header };
+        encode_records(header, vec![(&b"key"[..], None); count]).unwrap()
+    })
+});
+
 impl Batch {
     pub(super) fn valid(self) -> &'static ValidBatch<'static> {
-        static BYTES: LazyLock<[Vec<u8>; 3]> = LazyLock::new(|| {
-            [(1, 0, 2), (1, 2, 1), (2, 0, 1)].map(|(producer_id, base_sequence, count)| {
-                let header = BatchHeader::new(NOW);
-                let header =
-                    BatchHeader { producer_id, producer_epoch: 0, base_sequence, ..header };
-                encode_records(header, vec![(&b"key"[..], None); count]).unwrap()
-            })
-        });
         static VALID: LazyLock<[ValidBatch<'static>; 3]> = LazyLock::new(|| {
             BYTES
                 .each_ref()
@@ -56,6 +61,12 @@ impl Batch {
     }
 }
 
+/// A batch on its way through the host.
+pub(super) struct Request {
+    pub(super) batch: Batch,
+    receipt: Receipt,
+}
+
 /// A batch at its offsets.
 type Placed = (Batch, Range<i64>);
 
@@ -70,19 +81,26 @@ pub(super) struct Partition {
     checkpoints: Vec<(Vec<Placed>, PendingCheckpoint)>,
     stored_checkpoint: Option<Bytes>,
     unacknowledged: Vec<Batch>,
-    /// Whether this log has got [`Batch::First`]. The second batch follows it on the connection.
-    has_got_first: bool,
-    waiting: Vec<(Batch, Appended)>,
+    /// No failure closes it.
+    connection: ProducerConnection,
+    /// Whether the host ignores what the connection says.
+    has_rules_of_kafka: bool,
+    /// The last batch that the first producer has sent. While the second is not acknowledged, that and
+    /// `has_sent_second` stand for the connection's note in the hash.
+    last_sent: Option<Batch>,
+    has_sent_second: bool,
+    waiting: Vec<(Request, Appended)>,
 }
 
 impl Hash for Partition {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let log = &self.log;
         (log.leader_epoch(), log.high_watermark(), log.end_offset()).hash(state);
-        (log.needs_recovery(), self.has_got_first, &self.unacknowledged).hash(state);
+        (log.needs_recovery(), self.last_sent, self.has_sent_second, &self.unacknowledged)
+            .hash(state);
         (&self.appended, &self.stored, &self.stored_checkpoint, self.checkpoints.len()).hash(state);
-        for (batch, appended) in &self.waiting {
-            (batch, &appended.offsets, appended.poll(log)).hash(state);
+        for (request, appended) in &self.waiting {
+            (request.batch, &appended.offsets, appended.poll(log)).hash(state);
         }
     }
 }
@@ -97,7 +115,10 @@ impl Partition {
             checkpoints: Vec::new(),
             stored_checkpoint: None,
             unacknowledged: batches.to_vec(),
-            has_got_first: false,
+            connection: ProducerConnection::new(),
+            has_rules_of_kafka: false,
+            last_sent: None,
+            has_sent_second: false,
             waiting: Vec::new(),
         }
     }
@@ -106,32 +127,44 @@ impl Partition {
         self.unacknowledged.is_empty()
     }
 
-    /// The batches that can arrive next, also as the retry of one that waits.
+    pub(super) const fn use_rules_of_kafka(&mut self) {
+        self.has_rules_of_kafka = true;
+    }
+
+    /// The batches that can arrive next, also as the retry of one that waits. A client retries from its
+    /// oldest batch, and the next may follow that one, whatever its result.
     pub(super) fn sendable(&self) -> Vec<Batch> {
-        let may_follow = self.has_got_first || !self.unacknowledged.contains(&Batch::First);
+        let may_follow =
+            self.last_sent == Some(Batch::First) || !self.unacknowledged.contains(&Batch::First);
         let batches = self.unacknowledged.iter().copied();
         batches.filter(|it| *it != Batch::Second || may_follow).collect()
     }
 
-    /// Notes that a batch has arrived. The next may follow it, whatever its result.
-    pub(super) fn got(&mut self, batch: Batch) {
-        self.has_got_first |= batch == Batch::First;
-    }
-
-    pub(super) fn has_appended(&self, batch: Batch) -> bool {
-        self.appended.iter().any(|it| it.0 == batch)
+    /// Passes a batch through the connection.
+    pub(super) fn receive(&mut self, batch: Batch) -> (Request, Attempt) {
+        if batch != Batch::Other {
+            self.last_sent = Some(batch);
+            self.has_sent_second |= batch == Batch::Second;
+        }
+        let bytes = Bytes::from_static(&BYTES[batch as usize]);
+        let mut client =
+            self.connection.check("orders", self.log.partition().partition, bytes).unwrap();
+        let attempt =
+            if self.has_rules_of_kafka { Attempt::WITHOUT_CONNECTION } else { client.attempt() };
+        (Request { batch, receipt: client.take_receipt() }, attempt)
     }
 
     /// Lets the request of a batch wait for its commit.
-    pub(super) fn wait_for(&mut self, batch: Batch, appended: Appended) {
+    pub(super) fn wait_for(&mut self, request: Request, appended: Appended) {
+        let batch = request.batch;
         if !appended.is_duplicate {
             self.appended.push((batch, appended.offsets.clone()));
             self.checkpoints.push((self.appended.clone(), self.log.begin_checkpoint().unwrap()));
         }
         // The client has given up an earlier request with this batch.
-        self.waiting.retain(|it| it.0 != batch);
-        self.waiting.push((batch, appended));
-        self.waiting.sort_by_key(|it| it.0);
+        self.waiting.retain(|it| it.0.batch != batch);
+        self.waiting.push((request, appended));
+        self.waiting.sort_by_key(|it| it.0.batch);
     }
 
     pub(super) fn stored_end_offset(&self) -> i64 {
@@ -143,7 +176,7 @@ impl Partition {
         let batch = Batch::of(&header);
         let is_stored = |batch| self.stored.iter().any(|it| it.0 == batch);
         ensure(!is_stored(batch), "a batch is stored twice")?;
-        ensure(batch != Batch::Second || is_stored(Batch::First), "a batch has overtaken another")?;
+        ensure(batch != Batch::Second || is_stored(Batch::First), OVERTAKEN)?;
         ensure(header.base_offset >= self.stored_end_offset(), "an offset is stored twice")?;
         self.stored.push((batch, header.base_offset..header.last_offset() + 1));
         self.stored_bytes.push(bytes);
@@ -164,12 +197,10 @@ impl Partition {
         log
     }
 
-    /// The requests and the checkpoints of the old log stay, and are polled with the new one. The
-    /// clients connect again.
+    /// The requests and the checkpoints of the old log stay, and are polled with the new one.
     pub(super) fn replace_log(&mut self, log: PartitionLog) {
         self.log = log;
         self.appended.clone_from(&self.stored);
-        self.has_got_first = false;
     }
 
     /// Takes all results that the log has, and compares them with the storage. What has failed is
@@ -177,13 +208,15 @@ impl Partition {
     pub(super) fn poll(&mut self) -> Verdict {
         let is_stored = self.log.high_watermark() <= self.stored_end_offset();
         ensure(is_stored, "the high watermark has passed the storage")?;
-        for (batch, appended) in core::mem::take(&mut self.waiting) {
+        for (request, appended) in core::mem::take(&mut self.waiting) {
             match appended.poll(&self.log) {
-                None | Some(Err(_)) => self.waiting.push((batch, appended)),
+                None | Some(Err(_)) => self.waiting.push((request, appended)),
                 Some(Ok(())) => {
+                    let Request { batch, receipt } = request;
                     let is_stored = self.stored.contains(&(batch, appended.offsets));
                     ensure(is_stored, "an acknowledged batch is not stored")?;
                     self.unacknowledged.retain(|it| *it != batch);
+                    receipt.confirm();
                 }
             }
         }

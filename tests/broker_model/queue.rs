@@ -1,7 +1,7 @@
 //! Two logs in one write queue. One write fails or is dropped, and results come in any order.
 
 use super::partition::{Batch, Partition, Verdict, ensure};
-use super::{NOW, World, explore};
+use super::{NOW, World, assert_rules_of_kafka_lose_a_batch, explore};
 use core::hash::{Hash, Hasher};
 use kafka_coordination::ErrorCode::{NotEnoughReplicas, NotLeaderOrFollower};
 use kafka_coordination::broker::{OwnedBatch, QueueUpdate, QueuedWrite, WriteQueue};
@@ -115,11 +115,11 @@ impl Hash for Host {
 impl Host {
     fn send(&mut self, log: usize, batch: Batch) -> Verdict {
         let partition = &mut self.partitions[log];
-        partition.got(batch);
-        match partition.log.append(batch.valid(), None, NOW, |it| self.queue.push(it)) {
+        let (request, attempt) = partition.receive(batch);
+        match partition.log.append(batch.valid(), attempt, None, NOW, |it| self.queue.push(it)) {
             Ok(appended) => {
                 self.queued.extend((!appended.is_duplicate).then_some((log, batch)));
-                partition.wait_for(batch, appended);
+                partition.wait_for(request, appended);
                 Ok(())
             }
             Err(error) => {
@@ -207,14 +207,8 @@ impl Host {
             return ensure(is_busy, "a recovered log is refused");
         }
         ensure(!is_busy, "a log is opened while batches of its predecessor are written")?;
-        let was_closed = index == 0 && core::mem::take(&mut self.is_closed);
-        let partition = &mut self.partitions[index];
-        // The queue remembers a discarded batch, so its client need not connect again.
-        let is_remembered = partition.has_appended(Batch::First) && !was_closed;
-        partition.replace_log(log);
-        if is_remembered {
-            partition.got(Batch::First);
-        }
+        self.is_closed &= index != 0;
+        self.partitions[index].replace_log(log);
         self.recoveries[index] += 1;
         Ok(())
     }
@@ -360,4 +354,10 @@ fn a_log_that_is_closed_and_opened_again() {
 fn two_logs_whose_updates_are_late() {
     let batches = [&[Batch::First][..], &[Batch::Other]];
     explore::<Host>(Bounds { batches, delays_updates: true, ..PLAIN }, 1000);
+}
+
+#[test]
+fn the_rules_of_kafka_let_a_batch_overtake_a_discarded_one() {
+    let batches = [&[Batch::First, Batch::Second][..], &[]];
+    assert_rules_of_kafka_lose_a_batch::<Host>(Bounds { batches, ..PLAIN });
 }

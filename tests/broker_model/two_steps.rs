@@ -1,8 +1,8 @@
 //! Two logs whose storage assigns the offsets. Writes are refused, dropped and given up, and their
 //! results come late or go to the wrong log. A write of several batches may be stored in part.
 
-use super::partition::{Batch, Partition, Verdict, ensure};
-use super::{NOW, World, explore};
+use super::partition::{Batch, Partition, Request, Verdict, ensure};
+use super::{NOW, World, assert_rules_of_kafka_lose_a_batch, explore};
 use core::hash::{Hash, Hasher};
 use core::ops::Range;
 use kafka_coordination::ErrorCode::{KafkaStorageError, NotEnoughReplicas, NotLeaderOrFollower};
@@ -41,15 +41,15 @@ enum Action {
 }
 
 enum Pending {
-    Single(PendingWrite),
+    Single(PendingWrite, Request),
     /// With the batches that wait for it.
-    Combined(CombinedWrite<Batch>, Vec<Batch>),
+    Combined(CombinedWrite<Request>, Vec<Batch>),
 }
 
 impl Pending {
     fn batches(&self) -> &[OwnedBatch] {
         match self {
-            Self::Single(write) => core::slice::from_ref(write.batch()),
+            Self::Single(write, _) => core::slice::from_ref(write.batch()),
             Self::Combined(write, _) => write.batches(),
         }
     }
@@ -89,25 +89,26 @@ impl Hash for Host {
 impl Host {
     fn send(&mut self, log: usize, batch: Batch) -> Verdict {
         let partition = &mut self.partitions[log];
-        partition.got(batch);
-        match partition.log.begin_write(batch.valid(), None, NOW) {
-            Ok(WriteStart::Duplicate(appended)) => self.respond(log, batch, Ok(appended)),
-            Ok(WriteStart::New(write)) => self.add_write(log, Pending::Single(write)),
-            Err(error) => self.respond(log, batch, Err(error)),
+        let (request, attempt) = partition.receive(batch);
+        match partition.log.begin_write(batch.valid(), attempt, None, NOW) {
+            Ok(WriteStart::Duplicate(appended)) => self.respond(log, request, Ok(appended)),
+            Ok(WriteStart::New(write)) => self.add_write(log, Pending::Single(write, request)),
+            Err(error) => self.respond(log, request, Err(error)),
         }
     }
 
     fn send_all(&mut self, log: usize, batches: &[Batch]) -> Verdict {
         let partition = &mut self.partitions[log];
-        for batch in batches {
-            partition.got(*batch);
-        }
-        let requests = batches.iter().map(|it| (*it, it.valid(), None));
+        let requests = batches.iter().map(|batch| {
+            let (request, attempt) = partition.receive(*batch);
+            (request, batch.valid(), attempt, None)
+        });
+        let requests: Vec<_> = requests.collect();
         let (results, write) = CombinedWrite::begin(&mut partition.log, requests, NOW);
         let mut waiting = batches.to_vec();
-        for (batch, result) in results {
-            waiting.remove(waiting.iter().position(|it| *it == batch).unwrap());
-            self.respond(log, batch, result)?;
+        for (request, result) in results {
+            waiting.remove(waiting.iter().position(|it| *it == request.batch).unwrap());
+            self.respond(log, request, result)?;
         }
         match write {
             Some(write) => self.add_write(log, Pending::Combined(write, waiting)),
@@ -124,12 +125,17 @@ impl Host {
         })
     }
 
-    fn respond(&mut self, log: usize, batch: Batch, result: Result<Appended, LogError>) -> Verdict {
+    fn respond(
+        &mut self,
+        log: usize,
+        request: Request,
+        result: Result<Appended, LogError>,
+    ) -> Verdict {
         let partition = &mut self.partitions[log];
         match result {
             Ok(appended) => {
                 let is_committed = appended.poll(&partition.log) == Some(Ok(()));
-                partition.wait_for(batch, appended);
+                partition.wait_for(request, appended);
                 ensure(is_committed, "a stored batch waits")
             }
             Err(error) => {
@@ -158,7 +164,7 @@ impl Host {
         let partition = &mut self.partitions[write.log];
         let base_offset = partition.stored_end_offset() + gap;
         let batches = match &write.pending {
-            Pending::Single(write) => {
+            Pending::Single(write, _) => {
                 let batch = write.batch().parts().concat();
                 vec![[&base_offset.to_be_bytes(), &batch[8..]].concat()]
             }
@@ -178,12 +184,12 @@ impl Host {
         let succeeds = offsets.is_some() && !is_partial && to == log && !is_fenced;
         let target = &mut self.partitions[to].log;
         let results = match (pending, offsets) {
-            (Pending::Single(write), None) => {
+            (Pending::Single(write, _), None) => {
                 write.refused(target);
                 Vec::new()
             }
-            (Pending::Single(write), Some(offsets)) => {
-                vec![(Batch::of(write.batch().header()), write.written(target, offsets.start, NOW))]
+            (Pending::Single(write, request), Some(offsets)) => {
+                vec![(request, write.written(target, offsets.start, NOW))]
             }
             (Pending::Combined(write, waiting), offsets) => {
                 let results = match offsets {
@@ -194,9 +200,9 @@ impl Host {
                 results
             }
         };
-        for (batch, result) in results {
+        for (request, result) in results {
             ensure(result.is_ok() == succeeds, "a result does not match the outcome of its write")?;
-            self.respond(to, batch, result)?;
+            self.respond(to, request, result)?;
         }
         Ok(())
     }
@@ -326,4 +332,11 @@ fn combined_writes_of_two_producers_through_two_faults() {
         &[&[First, Other, Second, Other], &[Other, Second], &[Other, First]];
     let batches = [&[First, Second, Other][..], &[]];
     explore::<Host>(Bounds { batches, combinations, faults: 2 }, 1000);
+}
+
+#[test]
+fn the_rules_of_kafka_let_a_batch_overtake_a_refused_one() {
+    let batches = [&[Batch::First, Batch::Second][..], &[]];
+    let bounds = Bounds { batches, combinations: &[], faults: 1 };
+    assert_rules_of_kafka_lose_a_batch::<Host>(bounds);
 }

@@ -9,9 +9,8 @@ use kafka_coordination::kraft::log::OffsetAndEpoch;
 use kafka_coordination::kraft::voters::{
     Endpoints, ReplicaKey, SupportedVersions, VoterChangeError, VoterNode, VoterSet,
 };
-use kafka_coordination::producer::{ProducerBatch, ProducerEntry, ProducerStates};
+use kafka_coordination::producer::{ClientBatch, ProducerBatch, ProducerEntry};
 use kafka_coordination::topology::{Caller, TopologyManager, mark};
-use kafka_coordination::{ErrorCode, Timestamp};
 
 #[test]
 fn a_dropped_voter_set_changes_nothing_and_gives_a_warning() -> Result<(), VoterChangeError> {
@@ -36,9 +35,9 @@ const _: fn(&mut Replica, OffsetAndEpoch) = |replica, snapshot| {
     replica.delete_before(snapshot);
 };
 
-const _: fn(&mut ProducerStates, &mut ProducerEntry, &ProducerBatch) = |states, entry, batch| {
+const _: fn(&mut ClientBatch, &mut ProducerEntry, &ProducerBatch) = |client, entry, batch| {
     #[expect(unused_must_use)]
-    states.refuse(batch, ErrorCode::KafkaStorageError, Timestamp::from_millis(0));
+    client.take_receipt();
     #[expect(unused_must_use)]
     entry.apply(batch);
 };

@@ -1,7 +1,7 @@
 //! Which batches are accepted, the pending producer entries of an uncommitted append, and appends
 //! that another commit supersedes.
 
-use crate::log::{AppendOutcome, Log, OUT_OF_ORDER, data_batch, marker, transactional};
+use crate::log::{AppendOutcome, CLIENT, Log, OUT_OF_ORDER, data_batch, marker, transactional};
 use kafka_coordination::producer::{
     Append, FirstSequence, MarkerKind, Origin, ProducerAppendError, ProducerBatch, ProducerConfig,
     ProducerEntry, ProducerVerdict, TransactionVersion, VerificationError,
@@ -24,49 +24,23 @@ fn a_client_without_epoch_is_rejected() {
     );
 }
 
-/// KAFKA-15591: two requests to a new partition are in flight, and the first fails because the
-/// broker's metadata is late.
 #[test]
 fn the_first_sequence_of_an_unknown_producer_is_checked_as_configured() {
-    let strict_config = ProducerConfig::default();
-    let mut log = Log::new(strict_config.clone());
-    assert_eq!(log.append_from_client(&data_batch(1, 0, 17, 21, 0)), OUT_OF_ORDER);
-    assert_eq!(
-        log.append_as_follower(&data_batch(2, 0, 17, 21, 0)),
-        ACCEPTED,
-        "replication is not checked"
-    );
-
-    let mut log = Log::new(strict_config.clone());
-    assert_eq!(log.append_from_client(&data_batch(1, 0, 0, 16, 0)), ACCEPTED);
-    assert_eq!(log.append_from_client(&data_batch(1, 0, 17, 21, 17)), ACCEPTED);
-
-    let mut log = Log::new(strict_config.clone());
-    assert!(log.states.truncate_fully(40).is_empty());
-    assert_eq!(
-        log.append_from_client(&data_batch(1, 0, 17, 21, 40)),
-        ACCEPTED,
-        "emptied by deletion of records"
-    );
-
-    let mut log = Log::new(strict_config);
-    assert_eq!(log.append_from_client(&data_batch(2, 0, 0, 4, 0)), ACCEPTED);
-    assert_eq!(
-        log.append_from_client(&data_batch(1, 0, 17, 21, 5)),
-        ACCEPTED,
-        "another producer wrote"
-    );
-
-    let mut log = Log::new(ProducerConfig::default().with_first_sequence(FirstSequence::Any));
-    assert_eq!(
-        log.append_from_client(&data_batch(1, 0, 17, 21, 0)),
-        ACCEPTED,
-        "the default is as in Kafka"
-    );
-
-    let mut log = Log::new(ProducerConfig::default().with_first_sequence(FirstSequence::Zero));
-    assert!(log.states.truncate_fully(40).is_empty());
-    assert_eq!(log.append_from_client(&data_batch(1, 0, 17, 21, 40)), OUT_OF_ORDER);
+    let strict_config = ProducerConfig::default().with_first_sequence(FirstSequence::Zero);
+    // The log is new, or the deletion of records has emptied it.
+    for offset in [0, 40] {
+        let log = |config| {
+            let mut log = Log::new(config);
+            assert!(log.states.truncate_fully(offset).is_empty());
+            log
+        };
+        let later = data_batch(1, 0, 17, 21, offset);
+        assert_eq!(log(ProducerConfig::default()).append_from_client(&later), ACCEPTED);
+        assert_eq!(log(strict_config.clone()).append_as_follower(&later), ACCEPTED);
+        let mut strict = log(strict_config.clone());
+        assert_eq!(strict.append_from_client(&later), OUT_OF_ORDER);
+        assert_eq!(strict.append_from_client(&data_batch(1, 0, 0, 16, offset)), ACCEPTED);
+    }
 }
 
 #[test]
@@ -84,7 +58,7 @@ fn invalid_batch_offsets_are_rejected() {
         for producer in [-1, 1] {
             let batch =
                 ProducerBatch { base_offset, last_offset, ..data_batch(producer, 0, 0, 0, 0) };
-            for origin in [Origin::Client, Origin::Replication] {
+            for origin in [CLIENT, Origin::Replication] {
                 let append_outcome = log.append(origin, None, &batch);
                 assert_eq!(
                     append_outcome,
@@ -103,8 +77,8 @@ fn invalid_batch_offsets_are_rejected() {
 fn a_superseded_append_is_rejected() {
     let mut log = Log::with_max_producers(8);
     let now = Timestamp::from_millis(0);
-    let mut first = log.states.begin(Origin::Client);
-    let mut second = log.states.begin(Origin::Client);
+    let mut first = log.states.begin(CLIENT);
+    let mut second = log.states.begin(CLIENT);
     assert_eq!(log.states.push(&mut first, &data_batch(1, 0, 0, 0, 0)), Ok(ProducerVerdict::New));
     assert_eq!(log.states.push(&mut second, &data_batch(1, 0, 0, 0, 0)), Ok(ProducerVerdict::New));
     assert!(log.states.is_current(&first));
@@ -123,7 +97,7 @@ fn an_append_of_another_partition_is_rejected() {
     let now = Timestamp::from_millis(0);
     assert_eq!(one.append_from_client(&data_batch(1, 0, 0, 0, 0)), ACCEPTED);
     assert_eq!(other.append_from_client(&data_batch(2, 0, 0, 0, 0)), ACCEPTED);
-    let mut append = one.states.begin(Origin::Client);
+    let mut append = one.states.begin(CLIENT);
     assert_eq!(one.states.push(&mut append, &data_batch(1, 0, 1, 1, 1)), Ok(ProducerVerdict::New));
     assert!(other.states.commit(append, now).is_err());
     assert_eq!(other.producer_ids(), [2]);
@@ -156,7 +130,7 @@ fn pending_entries_equal_the_state_after_the_commit() {
         }
         let pending = pending_entries(&log, &append);
         assert_eq!(pending.len(), batches.len());
-        let superseded_append = log.states.begin(Origin::Client);
+        let superseded_append = log.states.begin(CLIENT);
         log.states.commit(append, now).unwrap();
         for (id, entry) in pending {
             assert_eq!(log.states.producer(id), Some(&entry));
@@ -169,7 +143,7 @@ fn pending_entries_equal_the_state_after_the_commit() {
 fn an_append_that_borrows_the_state_commits_infallibly() {
     let mut log = Log::without_verification();
     let now = Timestamp::from_millis(0);
-    let mut append = log.states.append(Origin::Client);
+    let mut append = log.states.append(CLIENT);
     assert_eq!(append.push(&data_batch(1, 0, 0, 4, 0)), Ok(ProducerVerdict::New));
     assert_eq!(append.push(&transactional(data_batch(2, 0, 0, 4, 5))), Ok(ProducerVerdict::New));
     let gap = append.push(&data_batch(1, 0, 9, 9, 10));
@@ -192,7 +166,7 @@ fn an_append_of_another_partition_adds_no_producer_twice_and_evicts_none() {
         let (mut one, mut other) = (Log::with_max_producers(8), Log::with_max_producers(max));
         assert_eq!(one.append_from_client(&data_batch(1, 0, 0, 0, 0)), ACCEPTED);
         assert_eq!(other.append_from_client(&data_batch(2, 0, 0, 0, 0)), ACCEPTED);
-        let mut append = one.states.begin(Origin::Client);
+        let mut append = one.states.begin(CLIENT);
         for (&producer, offset) in producers.iter().zip(1..) {
             let batch = data_batch(producer, 0, 1, 1, offset);
             assert_eq!(one.states.push(&mut append, &batch), Ok(ProducerVerdict::New));
@@ -224,6 +198,7 @@ fn errors_have_kafkas_codes() {
         (Error::EpochInTransaction { producer_id, epoch, current }, 48),
         (Error::CoordinatorFenced { coordinator_epoch: 0, current: 1 }, 52),
         (Error::TooManyProducers { producers: 1, max: 1 }, 19),
+        (Error::AfterRefusal { producer_id, base_sequence }, 19),
         (Error::NoTransactionVersion { producer_id }, -1),
         (Error::TransactionOffset { first_offset: 0 }, -1),
         (Error::Superseded, -1),

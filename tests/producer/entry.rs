@@ -1,6 +1,6 @@
 //! A single `ProducerEntry`, for brokers with their own storage: its validation and its encoding.
 
-use crate::log::{data_batch, marker, transactional};
+use crate::log::{CLIENT, data_batch, marker, transactional};
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
     CachedBatch, Circumstances, CompletedTransaction, MarkerKind, Origin, ProducerAppendError,
@@ -9,7 +9,7 @@ use kafka_coordination::producer::{
 };
 
 const CLIENT_APPEND: Circumstances<'_> =
-    Circumstances { verify: Verify::Off, ..Circumstances::new(Origin::Client) };
+    Circumstances { verify: Verify::Off, ..Circumstances::new(CLIENT) };
 
 #[test]
 fn a_standalone_entry_validates_and_applies_batches() {

@@ -1,11 +1,11 @@
 //! Exported and imported states: each broken invariant is reported.
 
-use crate::log::{AppendOutcome, Log, data_batch, marker, transactional};
+use crate::log::{AppendOutcome, CLIENT, Log, data_batch, marker, transactional};
 use kafka_coordination::Timestamp;
 #[cfg(feature = "serde")]
 use kafka_coordination::producer::Position;
 use kafka_coordination::producer::{
-    CachedBatch, EpochBump, ExpiryTime, ExportedProducers, MarkerKind, Origin, ProducerConfig,
+    CachedBatch, EpochBump, ExpiryTime, ExportedProducers, MarkerKind, ProducerConfig,
     ProducerEntry, ProducerStateError, ProducerStates, ProducerVerdict,
 };
 
@@ -138,7 +138,7 @@ fn values_beyond_their_ranges_are_not_imported() {
 fn append_times_are_exported_and_imported() {
     let config = ProducerConfig::default().with_expiry_time(ExpiryTime::Append);
     let mut states = ProducerStates::new(config.clone());
-    let mut append = states.begin(Origin::Client);
+    let mut append = states.begin(CLIENT);
     assert_eq!(states.push(&mut append, &data_batch(1, 0, 0, 0, 0)), Ok(ProducerVerdict::New));
     states.commit(append, Timestamp::from_millis(5_000)).unwrap();
     let state = states.export();

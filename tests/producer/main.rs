@@ -13,6 +13,8 @@
 
 mod aging;
 mod appends;
+#[cfg(feature = "std")]
+mod connection;
 mod entry;
 #[cfg(feature = "std")]
 #[path = "../support/events.rs"]
@@ -43,7 +45,6 @@ mod partition;
 #[cfg(feature = "std")]
 mod record_batches;
 mod recovery;
-mod refusals;
 mod replay;
 #[cfg(feature = "std")]
 mod restart;

@@ -69,10 +69,9 @@ fn what_a_follower_accepts_despite_the_rules_is_logged() {
 
 #[cfg(feature = "std")]
 #[test]
-fn evictions_are_logged_and_the_limit_of_refusals_warns_once() {
+fn evictions_are_logged() {
     use crate::events::events;
     use crate::log::transactional;
-    use kafka_coordination::{ErrorCode, Timestamp};
 
     let mut log = Log::with_max_producers(1);
     let mut append = |id| events(|| log.replicate(&[transactional(data_batch(id, 0, 0, 0, id))]));
@@ -82,10 +81,4 @@ fn evictions_are_logged_and_the_limit_of_refusals_warns_once() {
     let mut append = |id| events(|| log.replicate(&[data_batch(id, 0, 0, 0, id)]));
     assert!(append(1).is_empty());
     assert_eq!(append(2), ["DEBUG producers evicted at the producer limit count=1 max=1"]);
-
-    let (code, now) = (ErrorCode::NotEnoughReplicas, Timestamp::from_millis(0));
-    let mut refuse = |id| events(|| _ = log.states.refuse(&data_batch(id, 0, 0, 0, 3), code, now));
-    assert!(refuse(3).is_empty());
-    assert_eq!(refuse(4), ["WARN batches of too many producers are refused max=1"]);
-    assert!(refuse(5).is_empty());
 }

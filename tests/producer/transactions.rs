@@ -1,7 +1,8 @@
 //! Transactions: where the crate deviates from Kafka, and those that outlive their producer.
 
 use crate::log::{
-    AppendOutcome, FENCED, INVALID_STATE, Log, data_batch, emptied_marker, marker, transactional,
+    AppendOutcome, CLIENT, FENCED, INVALID_STATE, Log, data_batch, emptied_marker, marker,
+    transactional,
 };
 use kafka_coordination::producer::{MarkerKind, Origin, ProducerVerdict, TransactionVersion};
 use kafka_coordination::{ErrorCode, Timestamp};
@@ -45,7 +46,7 @@ fn a_later_epoch_does_not_join_an_open_transaction() {
     let mut log = Log::without_verification();
     assert_eq!(log.append_from_client(&transactional(data_batch(1, 0, 0, 0, 0))), ACCEPTED);
     let later_epoch_batch = transactional(data_batch(1, 1, 0, 0, 1));
-    for origin in [Origin::Client, Origin::Coordinator, Origin::RaftLeader] {
+    for origin in [CLIENT, Origin::Coordinator, Origin::RaftLeader] {
         assert_eq!(log.append(origin, None, &later_epoch_batch), INVALID_STATE);
     }
     let commit_marker = marker(1, 1, MarkerKind::Commit, 0, 1);

@@ -64,7 +64,8 @@ fn a_refusal_keeps_its_place_behind_a_request_that_waits_for_room() {
 
     host.release();
     assert_eq!(earlier.map(|it| produced(&host.response(it))), [Ok(0), Ok(1)]);
-    assert_eq!([refused, later].map(|it| produced(&host.response(it))), [Err(QUOTA); 2]);
+    let errors = [refused, later].map(|it| produced(&host.response(it)));
+    assert_eq!(errors, [Err(QUOTA), Err(ErrorCode::NotEnoughReplicas)]);
     assert_eq!([2, 3].map(|it| produced(&host.call(client, PRODUCE, request(it)))), [Ok(2), Ok(3)]);
 }
 

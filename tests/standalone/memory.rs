@@ -1,4 +1,4 @@
-//! The memory that the broker keeps for what it stores. `docs/diskless.md` has these bounds.
+//! The memory that the broker keeps for what it stores, and for a connection. `docs/diskless.md` has these bounds.
 //!
 //! They have some room, since the sizes of types depend on the compiler and the features.
 
@@ -77,4 +77,29 @@ fn a_compacted_transaction_takes_at_most_its_bytes() {
         assert_eq!(read_from(&mut host, 0).unwrap().len(), 1);
         host
     });
+}
+
+#[test]
+fn a_connection_with_many_healthy_partitions_stays_open_and_keeps_little_when_idle() {
+    const PARTITIONS: i32 = 3_000;
+    for (per_request, limit) in [(1, 200_000), (PARTITIONS, 20_000)] {
+        let mut host = with_partitions(PARTITIONS);
+        let (producer, client) = (host.start_producer(None), host.connect());
+        for sequence in 0..2 {
+            let records = producer.batch(sequence, &["value"]);
+            for first in (0..PARTITIONS).step_by(per_request as usize) {
+                let batches =
+                    (first..first + per_request).map(|it| ("orders", it, records.clone()));
+                let response = host.call(client, PRODUCE, produce_all(batches));
+                let partitions = response.responses.iter().flat_map(|it| &it.partition_responses);
+                assert_eq!(
+                    partitions.filter(|it| it.error_code == 0).count(),
+                    per_request as usize
+                );
+            }
+        }
+        let bytes = -measure(|| host.disconnect(client)).bytes_current;
+        println!("bytes with {per_request} in a request: {bytes}");
+        assert!((1..=limit).contains(&bytes), "{bytes}");
+    }
 }

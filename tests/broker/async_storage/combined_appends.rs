@@ -2,19 +2,27 @@
 
 use super::host::{ORDERS, Produce, record};
 use crate::replica::{NOW, Replica, batch};
-use kafka_coordination::ErrorCode::{self, KafkaStorageError, OutOfOrderSequenceNumber};
+use kafka_coordination::ErrorCode::{
+    self, KafkaStorageError, NotEnoughReplicas, NotLeaderOrFollower, RequestTimedOut,
+};
 use kafka_coordination::broker::IsolationLevel::ReadCommitted;
 use kafka_coordination::broker::{AdmissionOutcome, PartitionLog};
 use kafka_coordination::transaction::{ProducerKey, TransactionResponse};
-use kafka_coordination::wire::dispatch::{CombinedAppend, Reply};
+use kafka_coordination::wire::dispatch::{CombinedAppend, ProduceOrder, Reply};
 
 type Replies = Vec<(Produce, Reply)>;
 
+/// It has room for all requests of a test, so none has to end.
+fn connect() -> ProduceOrder {
+    ProduceOrder::pipelined(500)
+}
+
 fn begin(
+    order: &mut ProduceOrder,
     log: &mut PartitionLog,
     batches: impl IntoIterator<Item = (i64, i32)>,
 ) -> (Replies, Option<CombinedAppend<Produce>>) {
-    let requests = batches.into_iter().map(|(id, sequence)| Produce::new(-1, record(id, sequence)));
+    let requests = batches.into_iter().map(|(id, it)| Produce::on(order, -1, record(id, it)));
     CombinedAppend::begin(log, requests, NOW)
 }
 
@@ -22,14 +30,11 @@ fn results(replies: Replies, log: &PartitionLog) -> Vec<Result<i64, ErrorCode>> 
     replies.into_iter().map(|(it, reply)| it.complete(reply).result(log).unwrap()).collect()
 }
 
-fn closes(replies: Replies, log: &PartitionLog) -> Vec<bool> {
-    replies.into_iter().map(|(it, reply)| it.complete(reply).closes(log)).collect()
-}
-
 #[test]
 fn a_hundred_producers_with_five_requests_in_flight_take_one_write() {
     let log = &mut Replica::new(ORDERS).log;
-    let (replies, write) = begin(log, (0..500).map(|it| (it % 100, it as i32 / 100)));
+    let (replies, write) =
+        begin(&mut connect(), log, (0..500).map(|it| (it % 100, it as i32 / 100)));
     let write = write.unwrap();
     assert_eq!((replies.len(), write.batches().len(), write.record_count()), (0, 500, 500));
     assert!(write.batches_at(700).map(|it| it.offsets().start).eq(700..1200));
@@ -39,37 +44,40 @@ fn a_hundred_producers_with_five_requests_in_flight_take_one_write() {
 
 #[test]
 fn the_requests_of_a_refused_write_are_stored_in_order_and_once() {
-    let log = &mut Replica::new(ORDERS).log;
-    let replies = begin(log, [(7, 0), (7, 1), (7, 0), (7, 3)]).1.unwrap().refused(log);
-    assert_eq!(results(replies, log), [Err(KafkaStorageError); 4]);
+    let (order, log) = (&mut connect(), &mut Replica::new(ORDERS).log);
+    let replies = begin(order, log, [(7, 0), (7, 1), (7, 0)]).1.unwrap().refused(log);
+    assert_eq!(results(replies, log), [Err(KafkaStorageError); 3]);
 
-    let (replies, write) = begin(log, [(7, 1), (7, 0), (7, 1), (7, 0), (7, 3)]);
-    assert_eq!(results(replies, log), [Err(KafkaStorageError)]);
+    let (replies, write) = begin(order, log, [(7, 1), (7, 0), (7, 1), (7, 0), (7, 3)]);
+    assert_eq!(results(replies, log), [Err(NotEnoughReplicas); 2]);
     let replies = write.unwrap().written(log, 500..502, NOW);
-    assert_eq!(results(replies, log), [Ok(500), Ok(501), Ok(500), Err(OutOfOrderSequenceNumber)]);
+    assert_eq!(results(replies, log), [Ok(500), Ok(501), Ok(500)]);
 
-    let (replies, write) = begin(log, [(7, 1)]);
+    let (replies, write) = begin(order, log, [(7, 1)]);
     assert!(write.is_none());
     assert_eq!(results(replies, log), [Ok(501)]);
 }
 
 #[test]
-fn the_connections_close_unless_the_log_has_the_outcome() {
+fn a_log_that_lacks_the_outcome_of_its_write_needs_recovery_and_no_later_batch_overtakes() {
     type End = fn(CombinedAppend<Produce>, &mut PartitionLog) -> Replies;
-    let ends: [(End, bool); 6] = [
-        (|write, log| write.written(log, 5..7, NOW), false),
-        (CombinedAppend::refused, false),
-        (|write, _| write.abandon(), true),
-        (|write, log| write.written(log, 5..6, NOW), true),
-        (|write, _| write.written(&mut Replica::new(ORDERS).log, 5..7, NOW), true),
-        (|write, _| write.refused(&mut Replica::new(ORDERS).log), true),
+    let ends: [(End, ErrorCode); 5] = [
+        (CombinedAppend::refused, KafkaStorageError),
+        (|write, _| write.abandon(), RequestTimedOut),
+        (|write, log| write.written(log, 5..6, NOW), NotLeaderOrFollower),
+        (|write, _| write.written(&mut Replica::new(ORDERS).log, 5..7, NOW), RequestTimedOut),
+        (|write, _| write.refused(&mut Replica::new(ORDERS).log), RequestTimedOut),
     ];
-    for (end, is_unknown) in ends {
-        let log = &mut Replica::new(ORDERS).log;
-        let write = begin(log, [(7, 0), (7, 0), (8, 0), (7, 2)]).1.unwrap();
+    for (end, error) in ends {
+        let (order, log) = (&mut connect(), &mut Replica::new(ORDERS).log);
+        let write = begin(order, log, [(7, 0), (7, 0), (8, 0)]).1.unwrap();
         let replies = end(write, log);
-        assert_eq!(log.needs_recovery(), is_unknown);
-        assert_eq!(closes(replies, log), [is_unknown; 4]);
+        assert_eq!(log.needs_recovery(), error != KafkaStorageError);
+        assert_eq!(results(replies, log), [Err(error); 3]);
+
+        let log = &mut Replica::new(ORDERS).log;
+        let (replies, _) = begin(order, log, [(7, 1), (8, 1)]);
+        assert_eq!(results(replies, log), [Err(NotEnoughReplicas); 2]);
     }
 }
 

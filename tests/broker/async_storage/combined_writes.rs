@@ -1,6 +1,6 @@
 //! One write for many batches, to storage that assigns the offsets.
 
-use super::fixtures::{OFFSETS, ROOM, new_log, orders, record, three_records, verify};
+use super::fixtures::{OFFSETS, ROOM, arrive, new_log, orders, record, three_records, verify};
 use crate::assert_logs;
 use crate::replica::{NOW, batch, validated};
 use core::ops::Range;
@@ -13,7 +13,9 @@ use kafka_coordination::broker::IsolationLevel::{ReadCommitted, ReadUncommitted}
 use kafka_coordination::broker::{
     Appended, CombinedWrite, LogError, LogValidator, PartitionLog, WriteQueue,
 };
-use kafka_coordination::producer::{ProducerConfig, RecordBatch, TimestampType};
+use kafka_coordination::producer::{
+    Attempt, ProducerConfig, ProducerConnection, RecordBatch, TimestampType,
+};
 use kafka_coordination::transaction::ProducerKey;
 
 /// For the index of a batch, its base offset or its error.
@@ -36,24 +38,41 @@ fn transactional(producer_id: i64, sequence: i32) -> Vec<u8> {
 }
 
 /// Verifies the transactional batches of sequence 0.
-fn begin(log: &mut PartitionLog, batches: &[Vec<u8>]) -> (Results, Option<CombinedWrite<usize>>) {
-    let batches: Vec<_> = batches.iter().map(|it| validated(it, 12)).collect();
+fn begin_with(
+    log: &mut PartitionLog,
+    batches: &[Vec<u8>],
+    mut attempt: impl FnMut(&[u8]) -> Attempt,
+) -> (Results, Option<CombinedWrite<usize>>) {
+    let batches: Vec<_> = batches.iter().map(|it| (validated(it, 12), attempt(it))).collect();
     let mut waiting = Vec::new();
-    for (index, batch) in batches.iter().enumerate() {
+    for (index, (batch, attempt)) in batches.iter().enumerate() {
         let admitted = if batch.header().base_sequence == 0 { verify(log, batch) } else { None };
-        waiting.push((index, batch, admitted));
+        waiting.push((index, batch, *attempt, admitted));
     }
     let (results, write) = CombinedWrite::begin(log, waiting, NOW);
     (base_offsets(results), write)
 }
 
-/// Stores the new batches from `base_offset` on. Returns the result of each batch.
+fn begin(log: &mut PartitionLog, batches: &[Vec<u8>]) -> (Results, Option<CombinedWrite<usize>>) {
+    begin_with(log, batches, |_| Attempt::WITHOUT_CONNECTION)
+}
+
 fn store(
     log: &mut PartitionLog,
     batches: &[Vec<u8>],
     base_offset: i64,
 ) -> Vec<Result<i64, ErrorCode>> {
-    let (mut results, write) = begin(log, batches);
+    store_with(log, batches, base_offset, |_| Attempt::WITHOUT_CONNECTION)
+}
+
+/// Stores the new batches from `base_offset` on. Returns the result of each batch.
+fn store_with(
+    log: &mut PartitionLog,
+    batches: &[Vec<u8>],
+    base_offset: i64,
+    attempt: impl FnMut(&[u8]) -> Attempt,
+) -> Vec<Result<i64, ErrorCode>> {
+    let (mut results, write) = begin_with(log, batches, attempt);
     if let Some(write) = write {
         let offsets = base_offset..base_offset + write.record_count();
         results.extend(base_offsets(write.written(log, offsets, NOW)));
@@ -75,10 +94,13 @@ fn a_hundred_producers_with_five_batches_in_flight_take_one_write() {
 #[test]
 fn the_retries_of_a_refused_write_take_one_write() {
     let (log, batches) = (&mut leader(100), five_batches_of_100_producers());
-    let results = base_offsets(begin(log, &batches).1.unwrap().refused(log));
-    assert!(results.into_iter().eq((0..500).map(|index| (index, Err(KafkaStorageError)))));
-    assert_eq!(store(log, &batches[100..], 0), [Err(KafkaStorageError); 400]);
-    assert_eq!(store(log, &batches, 700), (700..1200).map(Ok).collect::<Vec<_>>());
+    let mut connection = ProducerConnection::new();
+    let mut attempt = |batch: &[u8]| arrive(&mut connection, batch).attempt();
+    let results =
+        base_offsets(begin_with(log, &batches[..200], &mut attempt).1.unwrap().refused(log));
+    assert!(results.into_iter().eq((0..200).map(|index| (index, Err(KafkaStorageError)))));
+    assert_eq!(store_with(log, &batches[200..], 0, &mut attempt), [Err(NotEnoughReplicas); 300]);
+    assert_eq!(store_with(log, &batches, 700, attempt), (700..1200).map(Ok).collect::<Vec<_>>());
 }
 
 #[test]
@@ -123,16 +145,15 @@ fn a_new_epoch_fences_the_later_batches_of_its_write() {
 }
 
 #[test]
-fn a_refusal_beyond_the_limit_holds_back_only_the_batches_after_a_gap() {
-    let log = &mut leader(1);
-    for producer_id in [1, 2] {
-        log.refuse(&validated(&record(producer_id, 0), 12), NotEnoughReplicas, NOW);
-    }
-    for (producer_id, offset) in [(2, 5), (1, 7)] {
-        let batches = [0, 1, 3].map(|it| record(producer_id, it));
-        let expected = [Ok(offset), Ok(offset + 1), Err(NotEnoughReplicas)];
-        assert_eq!(store(log, &batches, offset), expected);
-    }
+fn a_write_holds_back_only_the_batches_behind_one_that_its_host_has_dropped() {
+    let (log, mut connection) = (&mut leader(9), ProducerConnection::new());
+    let mut batches: Vec<_> = (0..5).map(|it| record(1, it)).collect();
+    let mut attempts: Vec<_> =
+        batches.iter().map(|it| arrive(&mut connection, it).attempt()).collect();
+    batches.remove(2);
+    attempts.remove(2);
+    let results = store_with(log, &batches, 5, |_| attempts.remove(0));
+    assert_eq!(results, [Ok(5), Ok(6), Err(NotEnoughReplicas), Err(NotEnoughReplicas)]);
 }
 
 #[test]
@@ -172,7 +193,7 @@ fn each_batch_has_the_append_time_of_its_write() {
     let [first, second] =
         bytes.each_ref().map(|it| validator.validate(it, 12, NOW, &mut |_, _| None).unwrap());
     let (log, began) = (&mut leader(9), NOW.saturating_add(7));
-    let waiting = [&first, &second, &first].map(|it| ((), it, None));
+    let waiting = [&first, &second, &first].map(|it| ((), it, Attempt::WITHOUT_CONNECTION, None));
     let write = CombinedWrite::begin(log, waiting, began).1.unwrap();
     for bytes in write.batches_at(5).map(|it| it.parts().concat()) {
         let batch = RecordBatch::read(&bytes).unwrap();
@@ -180,7 +201,8 @@ fn each_batch_has_the_append_time_of_its_write() {
         new_log().replay(&batch, NOW).unwrap();
     }
     let mut results = write.written(log, 5..7, began.saturating_add(50));
-    results.extend(CombinedWrite::begin(log, [((), &second, None)], began.saturating_add(99)).0);
+    let retry = [((), &second, Attempt::WITHOUT_CONNECTION, None)];
+    results.extend(CombinedWrite::begin(log, retry, began.saturating_add(99)).0);
     let times: Vec<_> = results.into_iter().map(|it| it.1.unwrap().max_timestamp).collect();
     assert_eq!(times, [began; 4]);
 }

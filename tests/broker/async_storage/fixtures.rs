@@ -3,7 +3,9 @@
 use crate::replica::{NOW, batch};
 use kafka_coordination::TopicPartition;
 use kafka_coordination::broker::{Admitted, PartitionLog, ValidBatch};
-use kafka_coordination::producer::{BatchHeader, ProducerConfig, encode_records};
+use kafka_coordination::producer::{
+    BatchHeader, ClientBatch, ProducerConfig, ProducerConnection, encode_records,
+};
 use kafka_coordination::transaction::{ProducerKey, TransactionResponse};
 
 pub(super) const ORDERS: &str = "orders";
@@ -20,6 +22,11 @@ pub(super) fn three_records(base_sequence: i32) -> Vec<u8> {
     let header = BatchHeader::new(NOW);
     let header = BatchHeader { producer_id: 1, producer_epoch: 0, base_sequence, ..header };
     encode_records(header, [(&b"key"[..], None); 3]).unwrap()
+}
+
+/// Passes a batch for `orders-0` through its connection.
+pub(super) fn arrive(connection: &mut ProducerConnection, batch: &[u8]) -> ClientBatch {
+    connection.check(ORDERS, 0, batch.to_vec()).unwrap()
 }
 
 pub(super) fn orders() -> TopicPartition {

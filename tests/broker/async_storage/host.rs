@@ -64,22 +64,31 @@ pub(super) fn with_commit<T>(
 /// A `Produce` request with one batch for `orders-0`.
 pub(super) struct Produce {
     exchange: ProduceExchange,
+    acks: i16,
     append_id: CallId,
     commit: Option<(CallId, CommitCall)>,
 }
 
 impl Produce {
+    /// On a connection of its own.
     pub(super) fn new(acks: i16, records: impl Into<Bytes>) -> (Self, PreparedAppend) {
+        Self::on(&mut ProduceOrder::default(), acks, records)
+    }
+
+    pub(super) fn on(
+        order: &mut ProduceOrder,
+        acks: i16,
+        records: impl Into<Bytes>,
+    ) -> (Self, PreparedAppend) {
         let data = PartitionProduceData::default().with_records(Some(records.into()));
         let topic = TopicProduceData::default().with_name(TopicName(ORDERS.into()));
         let topics = vec![topic.with_partition_data(vec![data])];
         let request = ProduceRequest::default().with_acks(acks).with_topic_data(topics);
         let request = request.with_transactional_id(Some(TransactionalId("id".into())));
-        let mut exchange =
-            with_context(12, |context| ProduceOrder::default().begin(request, &context, NOW));
+        let mut exchange = with_context(12, |context| order.begin(request, &context, NOW));
         let Some((append_id, Call::Append(call))) = exchange.next_call() else { panic!() };
         let append = call.validate(&LogValidator::default(), NOW, &mut |_, _| None);
-        (Self { exchange, append_id, commit: None }, append)
+        (Self { exchange, acks, append_id, commit: None }, append)
     }
 
     /// Ends an append that needs a verification. Returns the append that follows its `outcome`.
@@ -127,21 +136,20 @@ impl Produce {
         self.exchange.is_complete()
     }
 
-    fn outcome(mut self, log: &PartitionLog) -> ProduceOutcome {
-        assert!(self.is_complete(log));
-        with_context(12, |context| self.exchange.into_response(&context, 0))
-    }
-
-    pub(super) fn closes(self, log: &PartitionLog) -> bool {
-        matches!(self.outcome(log), ProduceOutcome::Close(_))
+    pub(super) fn end(mut self, order: &mut ProduceOrder) -> Self {
+        order.end(&mut self.exchange, NOW);
+        self
     }
 
     /// The base offset or the error. `None` if the client gets no response.
-    pub(super) fn result(self, log: &PartitionLog) -> Option<Result<i64, ErrorCode>> {
-        let (ProduceOutcome::Respond(response) | ProduceOutcome::Close(response)) =
-            self.outcome(log)
-        else {
-            return None;
+    pub(super) fn result(mut self, log: &PartitionLog) -> Option<Result<i64, ErrorCode>> {
+        assert!(self.is_complete(log));
+        let outcome = with_context(12, |context| self.exchange.into_response(&context, 0));
+        let response = match outcome {
+            ProduceOutcome::Respond(response) => response,
+            ProduceOutcome::Close(response) if self.acks == 0 => response,
+            ProduceOutcome::Close(_) => panic!("the connection is closed"),
+            ProduceOutcome::NoResponse => return None,
         };
         let partition = &response.responses[0].partition_responses[0];
         Some(match ErrorCode::from_code(partition.error_code).unwrap() {
@@ -161,6 +169,8 @@ pub(super) struct Host {
     pub(super) checkpoints: BTreeMap<&'static str, Bytes>,
     pub(super) responses: Vec<GroupResponse>,
     requests: u64,
+    /// The connection of all producers.
+    order: ProduceOrder,
 }
 
 impl Host {
@@ -173,6 +183,7 @@ impl Host {
             checkpoints: BTreeMap::new(),
             responses: Vec::new(),
             requests: 0,
+            order: ProduceOrder::default(),
         };
         host.recover(ORDERS);
         host.recover(OFFSETS);
@@ -257,10 +268,10 @@ impl Host {
     }
 
     pub(super) fn produce(&mut self, acks: i16, records: impl Into<Bytes>) -> Produce {
-        let (produce, mut append) = Produce::new(acks, records);
+        let (produce, mut append) = Produce::on(&mut self.order, acks, records);
         let log = self.logs.get_mut(ORDERS).unwrap();
         append.append(log, NOW, |batch| self.queue.push(batch));
-        produce.finish(append, log)
+        produce.finish(append, log).end(&mut self.order)
     }
 
     pub(super) fn next_write(&mut self) -> QueuedWrite {

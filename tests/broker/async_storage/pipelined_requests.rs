@@ -347,17 +347,20 @@ fn a_verified_batch_that_has_waited_through_a_recovery_is_sent_again() {
 }
 
 #[test]
-fn a_batch_that_began_behind_an_invalid_one_is_sent_again() {
+fn a_batch_that_began_behind_a_damaged_one_closes_the_connection() {
     let mut host = Host::new();
     let mut corrupt = record(7, 0, false);
     *corrupt.last_mut().unwrap() ^= 1;
-    let valid = record(7, 1, false);
-    let valid_bytes = valid.len();
     host.receive(7, corrupt);
-    host.receive(7, valid);
+    host.receive(7, record(7, 1, false));
+    let valid = record(8, 0, false);
+    let valid_bytes = valid.len();
+    host.receive(8, valid);
     assert!(host.waiting.iter().map(|(_, it)| it.size_bytes()).eq([0, valid_bytes]));
-    host.begin_write(usize::MAX);
-    assert_eq!(host.errors(7), [ErrorCode::CorruptMessage, ErrorCode::NotEnoughReplicas]);
+    assert_eq!(host.write_all(8, Outcome::Stored), [ErrorCode::None]);
+    let errors = [(); 2].map(|()| error(&host.respond(7).unwrap()));
+    assert_eq!(errors, [Some(ErrorCode::CorruptMessage), None]);
+    assert!(host.values(7).is_empty());
 }
 
 /// The log cannot tell a batch that has failed from one that is still to come, which a new epoch would
@@ -403,7 +406,7 @@ fn a_batch_awaits_its_predecessor_also_behind_the_retry_of_a_stored_one() {
 
 #[test]
 fn a_batch_that_has_overtaken_a_retry_holds_back_the_next_when_both_have_ended() {
-    use ErrorCode::KafkaStorageError;
+    use ErrorCode::{KafkaStorageError, NotEnoughReplicas};
     for is_transactional in [false, true] {
         let mut host = Host::new();
         host.receive(7, record(7, 0, is_transactional));
@@ -414,10 +417,10 @@ fn a_batch_that_has_overtaken_a_retry_holds_back_the_next_when_both_have_ended()
             host.begin_write(usize::MAX);
         }
         host.waiting.reverse();
-        assert_eq!(host.write_all(7, Outcome::Stored), [ErrorCode::None, KafkaStorageError]);
+        assert_eq!(host.write_all(7, Outcome::Stored), [ErrorCode::None, NotEnoughReplicas]);
         // The client has sent this one before it got those responses.
         host.receive(7, record(7, 2, is_transactional));
-        assert_eq!(host.write_all(7, Outcome::Stored), [KafkaStorageError]);
+        assert_eq!(host.write_all(7, Outcome::Stored), [NotEnoughReplicas]);
         (1..3).for_each(|sequence| host.receive(7, record(7, sequence, is_transactional)));
         assert_eq!(host.write_all(7, Outcome::Stored), [ErrorCode::None; 2]);
         assert_eq!(host.values(7), [0, 1, 2]);
@@ -425,18 +428,17 @@ fn a_batch_that_has_overtaken_a_retry_holds_back_the_next_when_both_have_ended()
 }
 
 #[test]
-fn a_batch_that_only_the_log_has_held_back_is_not_overtaken_in_the_next_log() {
+fn a_batch_that_was_held_back_is_not_overtaken_in_the_next_log() {
     let mut host = Host::new();
     let write = |host: &mut Host, sequence, outcome| {
         host.receive(7, record(7, sequence, false));
         host.write_all(7, outcome)
     };
     assert_eq!(write(&mut host, 0, Outcome::Refused), [ErrorCode::KafkaStorageError]);
-    // The client gives that batch up, and goes on in the same epoch on a new connection.
-    host.connections.clear();
-    assert_eq!(write(&mut host, 1, Outcome::Stored), [ErrorCode::KafkaStorageError]);
+    // The client gives that batch up, and goes on in the same epoch.
+    assert_eq!(write(&mut host, 1, Outcome::Stored), [ErrorCode::NotEnoughReplicas]);
     host.recover();
-    assert_eq!(write(&mut host, 2, Outcome::Stored), [ErrorCode::KafkaStorageError]);
+    assert_eq!(write(&mut host, 2, Outcome::Stored), [ErrorCode::NotEnoughReplicas]);
     for sequence in [1, 2] {
         assert_eq!(write(&mut host, sequence, Outcome::Stored), [ErrorCode::None]);
     }
@@ -508,7 +510,7 @@ enum Event {
     /// A log without a write in progress is replaced.
     Recover,
     LoseVerification,
-    /// More time passes than a refusal holds batches back.
+    /// The broker hangs for a minute.
     Stall,
     /// The application adds a batch of this many records.
     Queue(usize, usize),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kafka_coordination::ErrorCode::KafkaStorageError;
 use kafka_coordination::broker::IsolationLevel::ReadUncommitted;
 use kafka_coordination::broker::{PartitionLog, WriteQueue, WriteStart};
-use kafka_coordination::producer::RecordBatch;
+use kafka_coordination::producer::{Attempt, RecordBatch};
 use kafka_coordination::wire::dispatch::{AvailableBytes, FetchExchange, FetchSessions};
 use kafka_coordination::{ErrorCode, Monotonic, SeededRandom};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -170,7 +170,8 @@ fn assigned(offsets: impl IntoIterator<Item = i64>) -> Replica {
     let mut replica = Replica::new(ORDERS);
     for (sequence, offset) in (0..).zip(offsets) {
         let bytes = record(1, sequence);
-        let start = replica.log.begin_write(&validated(&bytes, 12), None, NOW);
+        let start =
+            replica.log.begin_write(&validated(&bytes, 12), Attempt::WITHOUT_CONNECTION, None, NOW);
         let Ok(WriteStart::New(write)) = start else { panic!("{start:?}") };
         replica.disk.batches.push(at(offset, &write.batch().parts().concat()));
         write.written(&mut replica.log, offset, NOW).unwrap();

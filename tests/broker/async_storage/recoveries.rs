@@ -6,6 +6,7 @@ use crate::replica::{NOW, Replica, validated};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::ErrorCode::{NotCoordinator, NotEnoughReplicas, RequestTimedOut};
 use kafka_coordination::broker::{GroupShard, PartitionLog, Shard as _, WriteQueue, WriteStart};
+use kafka_coordination::producer::Attempt;
 
 #[test]
 fn a_dropped_write_is_noticed_though_no_later_one_can_be_queued() {
@@ -47,7 +48,8 @@ fn begin_write_commits_what_was_replayed() {
     replica.append(&validated(&bytes, 12), None).unwrap();
     replica.fail_over(i64::MAX, 1);
     assert_eq!(replica.log.high_watermark(), 0);
-    let start = replica.log.begin_write(&validated(&bytes, 12), None, NOW);
+    let start =
+        replica.log.begin_write(&validated(&bytes, 12), Attempt::WITHOUT_CONNECTION, None, NOW);
     let Ok(WriteStart::Duplicate(appended)) = start else { panic!("{start:?}") };
     assert_eq!(appended.poll(&replica.log), Some(Ok(())));
     assert_eq!(replica.log.high_watermark(), 1);

@@ -12,6 +12,7 @@ use kafka_coordination::ErrorCode::{
     RequestTimedOut, UnknownServerError,
 };
 use kafka_coordination::broker::{LogError, PartitionLog, Shard as _, WriteQueue};
+use kafka_coordination::producer::Attempt;
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
 use kafka_coordination::{
     ErrorCode, Random as _, SeededRandom, TopicPartition, TransactionVersion,
@@ -45,11 +46,11 @@ fn a_write_has_the_batches_of_all_logs_by_partition_and_shares_the_requests() {
     host.commit("a", 0, 1);
     let (other, log) = (Bytes::from(record(1, 1)), host.logs.get_mut(ORDERS).unwrap());
     let second = validated(&other, 12).with_buffer(&other);
-    log.append(&second, None, NOW, |it| host.queue.push(it)).unwrap();
+    log.append(&second, Attempt::WITHOUT_CONNECTION, None, NOW, |it| host.queue.push(it)).unwrap();
     // A wrong buffer only costs a copy.
     let bytes = record(1, 2);
     let third = validated(&bytes, 12).with_buffer(&other);
-    log.append(&third, None, NOW, |it| host.queue.push(it)).unwrap();
+    log.append(&third, Attempt::WITHOUT_CONNECTION, None, NOW, |it| host.queue.push(it)).unwrap();
 
     let (size, write) = (host.queue.size_bytes(), host.next_write());
     let batches = write.batches();

@@ -79,6 +79,8 @@ impl Broker {
                 let context = origin.context(&self.loader);
                 let exchange = match connection.map(|it| self.connections.get_mut(it)) {
                     Some(connection) => connection.order.begin(request, &context, cx.time()),
+                    // These clients send no batch of a partition before the previous one has its
+                    // result, so each request is as good as a new connection.
                     None => ProduceOrder::default().begin(request, &context, cx.time()),
                 };
                 let id = RequestId(cx.unique_id());

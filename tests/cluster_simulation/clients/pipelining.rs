@@ -17,8 +17,7 @@ use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::{ErrorCode, TopicIdPartition};
 use std::collections::{BTreeMap, VecDeque};
 
-/// No batch may expire with it. It outlasts the faults and a client's retries after them, but not the
-/// minute for which a broker would wait for a refused batch that its client has given up.
+/// No batch may expire with it. It outlasts the faults and a client's retries after them.
 const DELIVERY_TIMEOUT_MS: i64 = 30_000;
 /// Some producers give their batches up after this time, while there are faults.
 const SHORT_DELIVERY_TIMEOUT_MS: i64 = 900;

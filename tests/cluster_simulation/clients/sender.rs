@@ -109,7 +109,10 @@ impl Sender {
                     cx.coverage.reach(RareState::BatchAboveSegmentSizeRejected);
                 }
                 Err(error) => {
-                    let is_under_min_isr = error == ErrorCode::NotEnoughReplicas;
+                    // A batch that is held back behind a failed one has the same code.
+                    let message = data.error_message.as_deref().unwrap_or_default();
+                    let is_under_min_isr = error == ErrorCode::NotEnoughReplicas
+                        && !message.ends_with("after a batch that is not stored");
                     cx.coverage.reach_if(is_under_min_isr, RareState::NotEnoughReplicas);
                     let hint = (data.current_leader.leader_id.0, data.current_leader.leader_epoch);
                     connection.handle_partition_error(id, hint, cx);

@@ -72,7 +72,8 @@ fn a_host_with_checkpoints_stores_each_record_once_though_retention_deletes_at_a
 /// Sends the batch with this sequence of one producer, whose batches have one record.
 fn send(disk: &mut Disk, producers: &mut PartitionProducers, sequence: i32) -> Range<i64> {
     let bytes = encode(7, &Attempt { partition: 0, records: 0..1, epoch: 0, sequence }, TODAY);
-    produce(&ProducerConnection::new(), Some((disk, producers)), bytes, TODAY).unwrap()
+    produce(&mut ProducerConnection::new(), "orders", 0, Some((disk, producers)), bytes, TODAY)
+        .unwrap()
 }
 
 /// A log of 100 committed batches.

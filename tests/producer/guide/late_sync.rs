@@ -3,13 +3,13 @@
 //! sockets behind, whose requests the host still serves. A follower copies the log, and syncs later too.
 
 use super::clients::{ALL_LIBRARIES, Clients, Request, Response};
-use super::{Disk, Log as _, encode, load, produce, replicate};
+use super::{Disk, Log as _, encode, load, produce, replicate, write_batch};
 use crate::events::without_host_mistakes;
 use crate::host::TODAY;
 use crate::idempotent_producer::{Attempt, Violation};
 use crate::seed::{exact_seeds, seeds};
 use kafka_coordination::producer::{
-    BatchRejection, PartitionProducers, ProducerConnection, RecordBatch,
+    BatchRejection, PartitionProducers, ProducerConnection, Receipt, RecordBatch,
 };
 use kafka_coordination::{ErrorCode, SeededRandom, WriteOutcome};
 use rand::RngExt;
@@ -21,8 +21,9 @@ enum Mistake {
     AcknowledgesWriteEarly,
     AcknowledgesDuplicateEarly,
     KeepsLogAfterFailedSync,
-    RespondsAfterFailedSync,
-    ServesRequestsThatItHasRead,
+    ConfirmsBeforeSync,
+    /// This leaves Kafka's rules.
+    ConnectionForEachRequest,
     LoadsWithoutSync,
     CutsOnlyTornTail,
     FollowerFetchesEarly,
@@ -69,6 +70,8 @@ struct Socket {
     requests: VecDeque<Request>,
     /// The responses that wait for a sync.
     held: Vec<Response>,
+    /// Those of its successes.
+    receipts: Vec<Receipt>,
 }
 
 struct World {
@@ -99,12 +102,9 @@ impl World {
         core::mem::take(&mut self.sockets[0])
     }
 
-    fn close(&mut self, index: usize) -> Socket {
-        if index == 0 { self.reconnect() } else { core::mem::take(&mut self.sockets[index]) }
-    }
-
     fn release(&mut self, index: usize) {
         let held = core::mem::take(&mut self.sockets[index].held);
+        self.sockets[index].receipts.drain(..).for_each(Receipt::confirm);
         if index == 0 {
             self.clients.responses.extend(held);
         }
@@ -117,13 +117,20 @@ impl World {
         let bytes = encode(producer_id, &attempts[0], TODAY);
         let end_offset = self.disk.offsets().end;
         let partition = Some((&mut self.disk, &mut self.producers));
-        let (code, hasty_host) = match produce(&socket.connection, partition, bytes, TODAY) {
+        if self.mistake == Some(Mistake::ConnectionForEachRequest) {
+            socket.connection = ProducerConnection::new();
+        }
+        let mut batch = socket.connection.check("orders", 0, bytes).unwrap();
+        let is_taken = self.mistake != Some(Mistake::ConfirmsBeforeSync);
+        let receipt = is_taken.then(|| batch.take_receipt());
+        let result = write_batch(batch, partition, TODAY);
+        socket.receipts.extend(receipt.filter(|_| result.is_ok()));
+        let (code, hasty_host) = match result {
             Ok(offsets) if offsets.start < end_offset => {
                 (ErrorCode::None, Some(Mistake::AcknowledgesDuplicateEarly))
             }
             Ok(_) => (ErrorCode::None, Some(Mistake::AcknowledgesWriteEarly)),
-            Err(BatchRejection::Respond(code)) => (code, None),
-            Err(BatchRejection::Close) => return drop(self.close(index)),
+            Err(code) => (code, None),
         };
         socket.held.push((producer_id, vec![code]));
         let is_hasty = hasty_host.is_some() && hasty_host == self.mistake;
@@ -147,21 +154,12 @@ impl World {
             self.disk.batches.truncate(self.disk.flushed);
         }
         for index in 0..self.sockets.len() {
-            let held = &mut self.sockets[index].held;
-            if held.is_empty() {
-                continue;
+            let Socket { held, receipts, .. } = &mut self.sockets[index];
+            receipts.clear();
+            for (_, errors) in held {
+                errors.fill(ErrorCode::RequestTimedOut);
             }
-            if self.mistake == Some(Mistake::RespondsAfterFailedSync) {
-                for (_, errors) in held {
-                    errors.fill(ErrorCode::RequestTimedOut);
-                }
-                self.release(index);
-                continue;
-            }
-            let closed = self.close(index);
-            if self.mistake == Some(Mistake::ServesRequestsThatItHasRead) {
-                self.sockets.push(closed);
-            }
+            self.release(index);
         }
         load(&mut self.disk, &mut self.producers, TODAY).unwrap();
     }
@@ -294,8 +292,7 @@ fn a_host_that_syncs_later_needs_each_rule() {
         Mistake::AcknowledgesWriteEarly,
         Mistake::AcknowledgesDuplicateEarly,
         Mistake::KeepsLogAfterFailedSync,
-        Mistake::RespondsAfterFailedSync,
-        Mistake::ServesRequestsThatItHasRead,
+        Mistake::ConfirmsBeforeSync,
         Mistake::LoadsWithoutSync,
         Mistake::CutsOnlyTornTail,
         Mistake::FollowerFetchesEarly,
@@ -304,24 +301,37 @@ fn a_host_that_syncs_later_needs_each_rule() {
     }
 }
 
+#[test]
+fn a_host_that_syncs_later_loses_records_with_a_new_connection_for_each_request() {
+    let mistake = Some(Mistake::ConnectionForEachRequest);
+    assert!(exact_seeds(2_000).any(|seed| matches!(run(seed, mistake), Err(Violation::Lost(_)))));
+}
+
 /// After `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka would store the late copy's records again.
 #[test]
 fn a_late_copy_of_a_refused_batch_lets_no_batch_overtake_the_one_that_was_held_back() {
     let (mut disk, mut producers) = (Disk::default(), PartitionProducers::new(1));
-    let (current, abandoned) = (ProducerConnection::new(), ProducerConnection::new());
-    let mut send = |connection, sequence: u8, is_full: bool| {
+    let (current, abandoned) = (&mut ProducerConnection::new(), &mut ProducerConnection::new());
+    let mut send = |connection: &mut _, sequence: u8, is_full: bool| {
         let records = sequence.into()..(sequence + 1).into();
         let attempt = Attempt { partition: 0, records, epoch: 0, sequence: sequence.into() };
         disk.failure = is_full.then_some((WriteOutcome::NotStored, false));
-        produce(connection, Some((&mut disk, &mut producers)), encode(0, &attempt, TODAY), TODAY)
+        produce(
+            connection,
+            "orders",
+            0,
+            Some((&mut disk, &mut producers)),
+            encode(0, &attempt, TODAY),
+            TODAY,
+        )
     };
     let is_retried = |it| matches!(it, Err(BatchRejection::Respond(code)) if code.is_retriable());
-    assert_eq!(send(&current, 0, false), Ok(0..1));
-    assert!(is_retried(send(&current, 1, true)));
-    assert!(is_retried(send(&current, 2, false)));
-    assert_eq!(send(&abandoned, 1, false), Ok(1..2));
-    assert!(is_retried(send(&current, 3, false)));
+    assert_eq!(send(current, 0, false), Ok(0..1));
+    assert!(is_retried(send(current, 1, true)));
+    assert!(is_retried(send(current, 2, false)));
+    assert_eq!(send(abandoned, 1, false), Ok(1..2));
+    assert!(is_retried(send(current, 3, false)));
     for sequence in 1..=3 {
-        assert_eq!(send(&current, sequence, false), Ok(sequence.into()..(sequence + 1).into()));
+        assert_eq!(send(current, sequence, false), Ok(sequence.into()..(sequence + 1).into()));
     }
 }

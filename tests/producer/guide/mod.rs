@@ -10,14 +10,15 @@ mod late_sync;
 #[cfg(feature = "wire")]
 mod layer;
 mod overtaking;
+mod unreported;
 
 use crate::events::host_mistakes;
 use crate::host::{LIBRARIES, TODAY, YEARS_AGO};
-use crate::idempotent_producer::{Attempt, IdempotentProducer, Library};
-use crate::seed::seeds;
+use crate::idempotent_producer::{Attempt, IdempotentProducer, Library, Violation};
+use crate::seed::{exact_seeds, seeds};
 use core::mem;
 use kafka_coordination::SeededRandom;
-use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
+use kafka_coordination::producer::{BatchHeader, Receipt, RecordBatch, encode_records};
 use rand::RngExt;
 use std::collections::VecDeque;
 
@@ -102,7 +103,7 @@ struct Client {
     producer: IdempotentProducer,
     connection: ProducerConnection,
     /// The responses that are not sent yet.
-    responses: VecDeque<Result<Range<i64>, ErrorCode>>,
+    responses: VecDeque<Result<(Range<i64>, Receipt), ErrorCode>>,
 }
 
 type Load = fn(&mut Disk, &mut PartitionProducers, Timestamp) -> Result<(), Box<dyn Error>>;
@@ -111,6 +112,8 @@ struct Broker {
     load: Load,
     /// It runs after each step, and replaces the retention that waits for the clients.
     retention: Option<fn(&mut Self)>,
+    /// Without it, each request has a new connection, which leaves Kafka's rules.
+    keeps_connections: bool,
     disk: Disk,
     /// `None` while the broker does not have the partition.
     producers: Option<PartitionProducers>,
@@ -130,7 +133,7 @@ impl Broker {
         TODAY.saturating_add(self.ms)
     }
 
-    fn step(&mut self) {
+    fn step(&mut self) -> Result<(), Violation> {
         let client = self.random.random_range(0..self.clients.len());
         match self.random.random_range(0..50) {
             0..6 => {
@@ -149,7 +152,7 @@ impl Broker {
             17..21 => self.open(),
             21 if self.retention.is_none() => {
                 // Retention deletes only records that no client will retry.
-                self.drain();
+                self.drain()?;
                 let deletable = self.disk.batches.len() - self.disk.deleted;
                 self.disk.deleted += self.random.random_range(0..=2 * deletable).min(deletable);
                 self.ms += [0, DAY_MS][self.random.random_range(0..2)];
@@ -167,6 +170,7 @@ impl Broker {
             retention(self);
         }
         self.ms += 50;
+        Ok(())
     }
 
     fn open(&mut self) {
@@ -226,8 +230,15 @@ impl Broker {
         if client.producer.library() == Library::Java && self.random.random_ratio(1, 20) {
             *bytes.last_mut().unwrap() ^= 1;
         }
-        match produce(&client.connection, partition, bytes, now) {
-            Ok(offsets) => client.responses.push_back(Ok(offsets)),
+        if !self.keeps_connections {
+            client.connection = ProducerConnection::new();
+        }
+        match client.connection.check("orders", 0, bytes) {
+            Ok(mut batch) => {
+                let receipt = batch.take_receipt();
+                let written = write_batch(batch, partition, now);
+                client.responses.push_back(written.map(|offsets| (offsets, receipt)));
+            }
             Err(BatchRejection::Respond(code)) => client.responses.push_back(Err(code)),
             Err(BatchRejection::Close) => self.disconnect(index),
         }
@@ -235,10 +246,14 @@ impl Broker {
 
     fn respond(&mut self) {
         let high_watermark = self.follower.offsets().end;
-        let is_waiting = |it: &Range<i64>| it.end > high_watermark;
+        let is_waiting = |it: &(Range<i64>, _)| it.0.end > high_watermark;
         for Client { id, producer, responses, .. } in &mut self.clients {
             let due = responses.iter().take_while(|it| !it.as_ref().is_ok_and(is_waiting)).count();
-            for response in responses.drain(..due).map(|it| it.map(|it| it.start)) {
+            for response in responses.drain(..due) {
+                let response = response.map(|(offsets, receipt)| {
+                    receipt.confirm();
+                    offsets.start
+                });
                 let result = |attempt: &Attempt| {
                     self.acknowledged.extend(response.map(|it| (it, *id, attempt.records.start)));
                     response.err().unwrap_or(ErrorCode::None)
@@ -249,7 +264,7 @@ impl Broker {
     }
 
     /// Serves the clients without a fault, until each batch has its report.
-    fn drain(&mut self) {
+    fn drain(&mut self) -> Result<(), Violation> {
         self.disk.failure = None;
         self.disk.is_unreadable = false;
         self.disk.is_follower = false;
@@ -259,12 +274,12 @@ impl Broker {
             (self.follower.flushed..self.disk.flushed).for_each(|_| self.replicate());
             self.respond();
             if self.clients.iter().all(|it| it.producer.is_flushed()) {
-                return;
+                return Ok(());
             }
             (0..self.clients.len()).for_each(|client| self.serve(client));
             self.ms += 50;
         }
-        panic!("the clients make no progress");
+        Err(Violation::NotDelivered("the clients make no progress".into()))
     }
 }
 
@@ -281,50 +296,63 @@ fn the_guides_host_stores_each_record_once_and_gets_no_warning() {
     simulate(None, load);
 }
 
+#[test]
+fn the_guides_host_loses_records_with_a_new_connection_for_each_request() {
+    assert!(
+        exact_seeds(2_000).any(|it| matches!(run(it, None, load, false), Err(Violation::Lost(_))))
+    );
+}
+
 fn simulate(retention: Option<fn(&mut Broker)>, load: Load) {
     for seed in seeds(200) {
-        let clients = (0..).zip(LIBRARIES).map(|(id, library)| Client {
-            id,
-            producer: IdempotentProducer::new(library, 1),
-            connection: ProducerConnection::new(),
-            responses: VecDeque::new(),
-        });
-        let mut broker = Broker {
-            load,
-            retention,
-            disk: Disk::default(),
-            producers: None,
-            follower: Disk::default(),
-            follower_producers: PartitionProducers::new(2),
-            clients: clients.collect(),
-            acknowledged: Vec::new(),
-            record_time: if seed % 2 == 0 { TODAY } else { YEARS_AGO },
-            random: SeededRandom::new(seed),
-            ms: 0,
-        };
-        let ((), warnings) = host_mistakes(|| {
-            (0..STEPS).for_each(|_| broker.step());
-            broker.drain();
-        });
-        assert_eq!(warnings, [""; 0], "seed {seed}");
-        let records = broker.disk.records();
-        for Client { id, producer, .. } in &broker.clients {
-            assert_eq!(producer.check(0, &broker.disk.numbers_of(*id)), Ok(()), "seed {seed}");
-        }
-        assert_eq!(
-            broker.acknowledged.iter().find(|it| !records.contains(it)),
-            None,
-            "seed {seed}"
-        );
+        let (result, warnings) = host_mistakes(|| run(seed, retention, load, true));
+        assert_eq!((result, warnings), (Ok(()), vec![]), "seed {seed}");
     }
+}
+
+fn run(
+    seed: u64,
+    retention: Option<fn(&mut Broker)>,
+    load: Load,
+    keeps_connections: bool,
+) -> Result<(), Violation> {
+    let clients = (0..).zip(LIBRARIES).map(|(id, library)| Client {
+        id,
+        producer: IdempotentProducer::new(library, 1),
+        connection: ProducerConnection::new(),
+        responses: VecDeque::new(),
+    });
+    let mut broker = Broker {
+        load,
+        retention,
+        keeps_connections,
+        disk: Disk::default(),
+        producers: None,
+        follower: Disk::default(),
+        follower_producers: PartitionProducers::new(2),
+        clients: clients.collect(),
+        acknowledged: Vec::new(),
+        record_time: if seed.is_multiple_of(2) { TODAY } else { YEARS_AGO },
+        random: SeededRandom::new(seed),
+        ms: 0,
+    };
+    (0..STEPS).try_for_each(|_| broker.step())?;
+    broker.drain()?;
+    for Client { id, producer, .. } in &broker.clients {
+        producer.check(0, &broker.disk.numbers_of(*id))?;
+    }
+    let records = broker.disk.records();
+    let misplaced = broker.acknowledged.iter().find(|it| !records.contains(it));
+    assert_eq!(misplaced, None, "seed {seed}");
+    Ok(())
 }
 
 #[test]
 fn no_batch_overtakes_a_damaged_one() {
     let mut disk = Disk::default();
     let mut producers = PartitionProducers::new(1);
-    let mut send = |connection: &ProducerConnection, bytes| {
-        produce(connection, Some((&mut disk, &mut producers)), bytes, TODAY)
+    let mut send = |connection: &mut ProducerConnection, bytes| {
+        produce(connection, "orders", 0, Some((&mut disk, &mut producers)), bytes, TODAY)
     };
     let [first, second] = [(0..3, 0), (3..5, 3)].map(|(records, sequence)| {
         encode(7, &Attempt { partition: 0, records, epoch: 0, sequence }, TODAY)
@@ -332,9 +360,9 @@ fn no_batch_overtakes_a_damaged_one() {
     let mut damaged = first.clone();
     *damaged.last_mut().unwrap() ^= 1;
 
-    let connection = ProducerConnection::new();
-    assert_eq!(send(&connection, damaged), Err(BatchRejection::Respond(ErrorCode::CorruptMessage)));
-    assert_eq!(send(&connection, second.clone()), Err(BatchRejection::Close));
-    let connection = ProducerConnection::new();
-    assert_eq!([first, second].map(|it| send(&connection, it)), [Ok(0..3), Ok(3..5)]);
+    let connection = &mut ProducerConnection::new();
+    assert_eq!(send(connection, damaged), Err(BatchRejection::Respond(ErrorCode::CorruptMessage)));
+    assert_eq!(send(connection, second.clone()), Err(BatchRejection::Close));
+    let connection = &mut ProducerConnection::new();
+    assert_eq!([first, second].map(|it| send(connection, it)), [Ok(0..3), Ok(3..5)]);
 }

@@ -1,13 +1,13 @@
-//! The rule against overtaking stands twice: in `PartitionProducers`, and in the `ProduceOrder` of the
-//! `broker` layer. The same clients meet the same faults on a host of each, and the tests judge what
-//! those clients report to their applications.
+//! A `ProducerConnection` and the `ProduceOrder` of the `broker` layer both keep batches from overtaking.
+//! The same clients meet the same faults on a host of each, and the tests judge what those clients report
+//! to their applications.
 
 use super::clients::{ALL_LIBRARIES, Clients};
 use super::{Disk, FAILURES, encode, load, produce};
 use crate::events::without_host_mistakes;
 use crate::host::TODAY;
-use crate::idempotent_producer::Library;
-use crate::seed::seeds;
+use crate::idempotent_producer::{Library, Violation};
+use crate::seed::{exact_seeds, seeds};
 use kafka_coordination::producer::{
     BatchRejection, PartitionProducers, ProducerConnection, RecordBatch,
 };
@@ -16,6 +16,7 @@ use rand::RngExt;
 
 /// Each has one partition.
 pub(super) const TOPICS: usize = 2;
+pub(super) const NAMES: [&str; TOPICS] = ["orders", "payments"];
 /// A batch of two records fits, and one of three does not.
 pub(super) const MAX_BATCH_BYTES: usize = 100;
 const STEPS: usize = 400;
@@ -33,13 +34,13 @@ pub(super) trait Host {
     /// Loads a partition that it has again, as after a truncation.
     fn reload(&mut self, topic: usize, disk: &mut Disk, now: Timestamp);
     fn connection(&mut self) -> &mut Self::Connection;
-    /// Returns the error of each batch, or `None` if the connection is to be closed.
+    /// Returns the error of each batch. No batch is damaged, so none may close the connection.
     fn produce(
         &mut self,
         batches: Vec<(usize, Vec<u8>)>,
         disks: &mut [Disk; TOPICS],
         now: Timestamp,
-    ) -> Option<Vec<ErrorCode>>;
+    ) -> Vec<ErrorCode>;
 }
 
 /// The code of the guide, and a limit on the size of a batch.
@@ -77,17 +78,14 @@ impl Host for GuideHost {
         batches: Vec<(usize, Vec<u8>)>,
         disks: &mut [Disk; TOPICS],
         now: Timestamp,
-    ) -> Option<Vec<ErrorCode>> {
+    ) -> Vec<ErrorCode> {
         let errors = batches.into_iter().map(|(topic, bytes)| {
-            let result = match self.partitions[topic].as_mut() {
-                Some(producers) if bytes.len() > MAX_BATCH_BYTES => {
-                    let refuse = |it| Err(producers.refuse(it, ErrorCode::MessageTooLarge, now));
-                    self.connection.check(bytes).and_then(refuse)
-                }
-                producers => {
-                    let partition = producers.map(|it| (&mut disks[topic], it));
-                    produce(&self.connection, partition, bytes, now)
-                }
+            let result = if bytes.len() > MAX_BATCH_BYTES {
+                let checked = self.connection.check(NAMES[topic], 0, bytes);
+                checked.and(Err(ErrorCode::MessageTooLarge.into()))
+            } else {
+                let partition = self.partitions[topic].as_mut().map(|it| (&mut disks[topic], it));
+                produce(&mut self.connection, NAMES[topic], 0, partition, bytes, now)
             };
             error_of(&result)
         });
@@ -95,12 +93,11 @@ impl Host for GuideHost {
     }
 }
 
-/// The error in a batch's response, or `None` if its connection is to be closed.
-pub(super) const fn error_of<T>(result: &Result<T, BatchRejection>) -> Option<ErrorCode> {
+fn error_of<T>(result: &Result<T, BatchRejection>) -> ErrorCode {
     match result {
-        Ok(_) => Some(ErrorCode::None),
-        Err(BatchRejection::Respond(code)) => Some(*code),
-        Err(BatchRejection::Close) => None,
+        Ok(_) => ErrorCode::None,
+        Err(BatchRejection::Respond(code)) => *code,
+        Err(BatchRejection::Close) => panic!("the connection is closed"),
     }
 }
 
@@ -108,15 +105,21 @@ struct World<H> {
     host: H,
     disks: [Disk; TOPICS],
     clients: Clients,
-    /// How often the broker has closed the connection.
-    closes: usize,
+    /// Without it, each request has a new connection, which leaves Kafka's rules.
+    keeps_connection: bool,
     ms: i64,
 }
 
 impl<H: Host> World<H> {
     fn new(seed: u64, libraries: &[Library]) -> Self {
         let clients = Clients::new(libraries, TOPICS);
-        Self { host: H::new(seed), disks: Default::default(), clients, closes: 0, ms: 0 }
+        Self {
+            host: H::new(seed),
+            disks: Default::default(),
+            clients,
+            keeps_connection: true,
+            ms: 0,
+        }
     }
 
     fn queue(&mut self, producer_id: i64, topic: usize, records: usize) {
@@ -132,12 +135,11 @@ impl<H: Host> World<H> {
         let Some(request) = self.clients.requests.pop_front() else { return };
         let attempts = request.attempts.iter();
         let batches = attempts.map(|it| (it.partition, encode(request.producer_id, it, TODAY)));
-        if let Some(errors) = self.host.produce(batches.collect(), &mut self.disks, TODAY) {
-            self.clients.responses.push_back((request.producer_id, errors));
-        } else {
-            self.closes += 1;
-            self.disconnect();
+        if !self.keeps_connection {
+            *self.host.connection() = H::Connection::default();
         }
+        let errors = self.host.produce(batches.collect(), &mut self.disks, TODAY);
+        self.clients.responses.push_back((request.producer_id, errors));
     }
 
     /// Each producer sends a request, and gets all its responses.
@@ -187,8 +189,8 @@ impl<H: Host> World<H> {
         self.ms += STEP_MS;
     }
 
-    /// Ends the faults, and checks that each record is then reported rightly.
-    fn finish(&mut self, context: &str) {
+    /// Ends the faults, and serves the clients until each record has its report.
+    fn drain(&mut self) {
         for (topic, disk) in self.disks.iter_mut().enumerate() {
             disk.failure = None;
             disk.is_follower = false;
@@ -199,6 +201,11 @@ impl<H: Host> World<H> {
                 self.round();
             }
         }
+    }
+
+    /// Ends the faults, and checks that each record is then reported rightly.
+    fn finish(&mut self, context: &str) {
+        self.drain();
         for (topic, disk) in self.disks.iter().enumerate() {
             assert_eq!(self.clients.check(topic, disk), Ok(()), "{context}");
             // After `OUT_OF_ORDER_SEQUENCE_NUMBER`, a new epoch would repeat what may be stored.
@@ -209,16 +216,28 @@ impl<H: Host> World<H> {
     }
 }
 
+fn after_random_faults<H: Host>(seed: u64, keeps_connection: bool) -> World<H> {
+    let random = &mut SeededRandom::new(seed);
+    let libraries = [(); 2].map(|()| ALL_LIBRARIES[random.random_range(0..3)]);
+    let mut world = World { keeps_connection, ..World::new(seed, &libraries) };
+    (0..STEPS).for_each(|_| world.step(random));
+    world
+}
+
 fn random_faults<H: Host>() {
     for seed in seeds(400) {
-        let random = &mut SeededRandom::new(seed);
-        let libraries = [(); 2].map(|()| ALL_LIBRARIES[random.random_range(0..3)]);
-        let mut world = World::<H>::new(seed, &libraries);
         without_host_mistakes(|| {
-            (0..STEPS).for_each(|_| world.step(random));
-            world.finish(&format!("seed {seed}"));
+            after_random_faults::<H>(seed, true).finish(&format!("seed {seed}"))
         });
     }
+}
+
+fn random_faults_without_a_connection<H: Host>() {
+    assert!(exact_seeds(2_000).any(|seed| {
+        let mut world = after_random_faults::<H>(seed, false);
+        world.drain();
+        matches!(world.clients.check(0, &world.disks[0]), Err(Violation::Lost(_)))
+    }));
 }
 
 /// The client must not take the write for failed: its next record would count as a duplicate.
@@ -248,7 +267,6 @@ fn a_missing_topic<H: Host>() {
             assert!(world.clients.producer(0).is_reported(1, record), "{library:?}: {record}");
         }
         world.finish(&format!("{library:?}"));
-        assert_eq!(world.closes, 0);
     }
 }
 
@@ -271,7 +289,6 @@ fn a_topic_that_appears<H: Host>() {
         assert_eq!(world.clients.requests.len(), 3);
         world.serve();
         world.finish(&format!("{library:?}"));
-        assert_eq!(world.closes, 0);
     }
 }
 
@@ -291,6 +308,11 @@ macro_rules! tests_of {
             #[test]
             fn each_acknowledged_record_is_stored_once_and_in_order_through_random_faults() {
                 super::random_faults::<$host>();
+            }
+
+            #[test]
+            fn a_new_connection_for_each_request_loses_records() {
+                super::random_faults_without_a_connection::<$host>();
             }
 
             #[test]

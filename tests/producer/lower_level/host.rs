@@ -1,9 +1,9 @@
 use core::error::Error;
 use core::ops::Range;
 use kafka_coordination::producer::{
-    Append, BatchHeader, BatchRejection, CompletedTransaction, EpochBump, FirstSequence, Guard,
-    Origin, ProducerAppendError, ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict,
-    RecordBatch, TransactionVersion,
+    Append, BatchHeader, ClientBatch, CompletedTransaction, EpochBump, Guard, Origin,
+    ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict, RecordBatch,
+    TransactionVersion,
 };
 use kafka_coordination::{ErrorCode, Timestamp, WriteOutcome};
 use std::io;
@@ -35,41 +35,24 @@ struct Partition<L> {
     needs_rebuild: bool,
 }
 
-/// Step 2.
-fn check(bytes: &[u8]) -> Result<RecordBatch<'_>, ErrorCode> {
-    let records = RecordBatch::read(bytes)?;
-    records.check_checksum()?;
-    records.check_from_client()?;
-    if records.header().is_control { Err(ErrorCode::InvalidRecord) } else { Ok(records) }
-}
-
 /// Step 4. The response has the first offset.
 fn produce(
-    partition: Option<&mut Partition<impl Log>>,
-    records: &RecordBatch<'_>,
-    verified: Result<Option<Guard>, ErrorCode>,
+    partition: &mut Partition<impl Log>,
+    client: &ClientBatch,
+    guard: Option<Guard>,
     now: Timestamp,
-) -> Result<Range<i64>, BatchRejection> {
-    let Some(partition) = partition else {
-        // Nothing would remember the error, so the producer's next batch could overtake this one.
-        let unknown = BatchRejection::Respond(ErrorCode::UnknownTopicOrPartition);
-        return Err(if records.header().producer_id < 0 { unknown } else { BatchRejection::Close });
-    };
-    let guard = partition.check_leader(now).and(verified);
-    let batch = records.producer_batch_at(partition.log.offsets().end);
-    let batch = batch.map_err(|error| BatchRejection::Respond(error.code()))?;
-    let guard = guard.map_err(|code| partition.states.refuse(&batch, code, now))?;
-    partition.states.check_order(&batch, now)?;
-    let append = partition.states.begin(Origin::Client).with_guard(guard);
-    Ok(partition.write(append, &batch, records, now)?)
+) -> Result<Range<i64>, ErrorCode> {
+    partition.check_leader(now)?;
+    let records = client.records();
+    let batch = records.producer_batch_at(partition.log.offsets().end)?;
+    let append = partition.states.begin(Origin::Client(client.attempt())).with_guard(guard);
+    partition.write(append, &batch, &records, now)
 }
 
 impl<L: Log> Partition<L> {
     /// Step 1.
     fn new(log: L) -> Self {
-        // `Any` is safe, since each refusal is remembered or closes its connection.
-        let config = ProducerConfig::default().with_first_sequence(FirstSequence::Any);
-        Self { log, states: ProducerStates::new(config), needs_rebuild: true }
+        Self { log, states: ProducerStates::new(ProducerConfig::default()), needs_rebuild: true }
     }
 
     /// Step 3.
@@ -94,7 +77,7 @@ impl<L: Log> Partition<L> {
         self.check_leader(now)?;
         let batch = marker.producer_batch_at(self.log.offsets().end)?;
         let append = self.states.begin(Origin::Coordinator).with_transaction_version(version);
-        self.write(append, &batch, marker, now).map_err(|error| error.code())
+        self.write(append, &batch, marker, now)
     }
 
     /// Stores a batch that a follower has fetched.
@@ -102,7 +85,7 @@ impl<L: Log> Partition<L> {
         self.ensure_rebuilt(now)?;
         records.check_checksum()?;
         let (append, batch) = (self.states.begin(Origin::Replication), records.producer_batch()?);
-        self.write(append, &batch, records, now).map(drop).map_err(|error| error.code())
+        self.write(append, &batch, records, now).map(drop)
     }
 
     /// Where `read_committed` consumers stop.
@@ -133,24 +116,23 @@ impl<L: Log> Partition<L> {
         batch: &ProducerBatch,
         records: &RecordBatch<'_>,
         now: Timestamp,
-    ) -> Result<Range<i64>, ProducerAppendError> {
+    ) -> Result<Range<i64>, ErrorCode> {
         if let ProducerVerdict::Duplicate(original) = self.states.push(&mut append, batch)? {
             return Ok(original.first_offset()..original.last_offset + 1);
         }
-        let code = match self.log.append(records.bytes(), batch.base_offset) {
+        match self.log.append(records.bytes(), batch.base_offset) {
             WriteOutcome::Stored => {
                 // The batch is stored, so a failure only costs a rebuild.
                 self.needs_rebuild =
                     self.states.commit(append, now).is_err() || self.confirm_completed().is_err();
-                return Ok(batch.base_offset..batch.last_offset + 1);
+                Ok(batch.base_offset..batch.last_offset + 1)
             }
-            WriteOutcome::NotStored => ErrorCode::KafkaStorageError,
+            WriteOutcome::NotStored => Err(ErrorCode::KafkaStorageError),
             WriteOutcome::Unknown => {
                 self.needs_rebuild = true;
-                ErrorCode::RequestTimedOut
+                Err(ErrorCode::RequestTimedOut)
             }
-        };
-        Err(self.states.refuse(batch, code, now))
+        }
     }
 
     fn confirm_completed(&mut self) -> io::Result<()> {
@@ -181,8 +163,6 @@ impl<L: Log> Partition<L> {
     }
 
     fn rebuild(&mut self, now: Timestamp) -> Result<(), Box<dyn Error>> {
-        // Before anything can fail, forget the batches that may be gone. `refuse` would ignore them.
-        self.states.rebuild(None, self.log.offsets(), |_| None, now)?;
         self.log.recover()?;
         let (checkpoint, log) = (self.log.read_checkpoint()?, self.log.offsets());
         let mut read = Ok(());

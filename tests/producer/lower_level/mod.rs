@@ -9,10 +9,13 @@ use crate::idempotent_producer::{Attempt, IdempotentProducer};
 use crate::seed::seeds;
 use core::cell::Cell;
 use kafka_coordination::SeededRandom;
-use kafka_coordination::producer::{EndMarker, MarkerKind, encode_marker, encode_records};
+use kafka_coordination::producer::{
+    EndMarker, MarkerKind, ProducerConnection, Receipt, encode_marker, encode_records,
+};
 use rand::RngExt;
 
 const BROKER: i32 = 1;
+const HELD: ErrorCode = ErrorCode::NotEnoughReplicas;
 const STORAGE_ERROR: ErrorCode = ErrorCode::KafkaStorageError;
 
 #[derive(Clone, Default)]
@@ -119,20 +122,34 @@ fn encode(header: BatchHeader, numbers: Range<usize>) -> Vec<u8> {
     encode_records(header, keys.iter().map(|key| (&key[..], None))).unwrap()
 }
 
+fn check(connection: &mut ProducerConnection, bytes: Vec<u8>) -> ClientBatch {
+    connection.check("orders", 0, bytes).unwrap()
+}
+
 impl Partition<Disk> {
     fn restarted(&self) -> Self {
         Self::new(Disk { batches_read: Cell::new(0), ..self.log.clone() })
     }
 
     /// Sends one record, whose transaction the coordinator knows.
-    fn send(&mut self, header: BatchHeader) -> Result<i64, BatchRejection> {
-        let verified = if header.is_transactional {
-            self.start_verification(&header, EpochBump::Unsupported, TODAY)
+    fn send_on(
+        &mut self,
+        connection: &mut ProducerConnection,
+        header: BatchHeader,
+    ) -> Result<i64, ErrorCode> {
+        let mut client = check(connection, encode(header, 0..1));
+        let guard = if header.is_transactional {
+            self.start_verification(&header, EpochBump::Unsupported, TODAY)?
         } else {
-            Ok(None)
+            None
         };
-        produce(Some(self), &check(&encode(header, 0..1)).unwrap(), verified, TODAY)
-            .map(|it| it.start)
+        let offsets = produce(self, &client, guard, TODAY)?;
+        client.take_receipt().confirm();
+        Ok(offsets.start)
+    }
+
+    fn send(&mut self, header: BatchHeader) -> Result<i64, ErrorCode> {
+        self.send_on(&mut ProducerConnection::new(), header)
     }
 
     fn end(&mut self, producer_id: i64, kind: MarkerKind) -> Result<Range<i64>, ErrorCode> {
@@ -174,14 +191,11 @@ fn a_transaction_goes_on_after_a_restart_and_is_stable_once_its_marker_is_replic
 #[test]
 fn a_transaction_needs_its_verification_and_a_failed_one_is_not_overtaken() {
     let mut partition = Partition::new(Disk::default());
-    let first = encode(transactional(7, 0), 0..1);
-    let mut send =
-        |verified| produce(Some(&mut partition), &check(&first).unwrap(), verified, TODAY);
-    assert_eq!(send(Ok(None)), Err(BatchRejection::Respond(ErrorCode::InvalidTxnState)));
-    let unavailable = ErrorCode::NotEnoughReplicas;
-    assert_eq!(send(Err(unavailable)), Err(BatchRejection::Respond(unavailable)));
-    assert_eq!(partition.send(transactional(7, 1)), Err(BatchRejection::Respond(unavailable)));
-    assert_eq!([0, 1].map(|it| partition.send(transactional(7, it))), [Ok(0), Ok(1)]);
+    let connection = &mut ProducerConnection::new();
+    let unverified = check(connection, encode(transactional(7, 0), 0..1));
+    assert_eq!(produce(&mut partition, &unverified, None, TODAY), Err(ErrorCode::InvalidTxnState));
+    let sent = [1, 0, 1].map(|it| partition.send_on(connection, transactional(7, it)));
+    assert_eq!(sent, [Err(HELD), Ok(0), Ok(1)]);
 }
 
 #[test]
@@ -189,13 +203,11 @@ fn a_batch_that_finds_no_room_for_its_producer_is_not_overtaken() {
     let mut partition = Partition::new(Disk::default());
     partition.states.reconfigure(partition.states.config().clone().with_producers_max(1).unwrap());
     assert_eq!(partition.send(transactional(7, 0)), Ok(0));
-    let first = partition.send(header(8, 0));
+    let connection = &mut ProducerConnection::new();
+    partition.send_on(connection, header(8, 0)).unwrap_err();
     assert_eq!(partition.end(7, MarkerKind::Commit), Ok(1..2));
-    // On a connection that stays open, the next batch is on its way already.
-    if first != Err(BatchRejection::Close) {
-        assert_eq!(partition.send(header(8, 1)), first);
-    }
-    assert_eq!([0, 1].map(|it| partition.send(header(8, it))), [Ok(2), Ok(3)]);
+    let sent = [1, 0, 1].map(|it| partition.send_on(connection, header(8, it)));
+    assert_eq!(sent, [Err(HELD), Ok(2), Ok(3)]);
 }
 
 #[test]
@@ -218,10 +230,11 @@ fn a_rebuild_that_fails_at_any_call_keeps_the_checkpoint_and_the_order() {
         partition.log.batches.pop();
         partition.needs_rebuild = true;
         partition.log.calls_left.set(Some(calls));
-        assert_eq!(partition.send(header(8, 0)), Err(BatchRejection::Respond(STORAGE_ERROR)));
+        let connection = &mut ProducerConnection::new();
+        assert_eq!(partition.send_on(connection, header(8, 0)), Err(STORAGE_ERROR));
         partition.log.calls_left.set(None);
-        assert_eq!(partition.send(header(8, 1)), Err(BatchRejection::Respond(STORAGE_ERROR)));
-        assert_eq!([0, 1].map(|it| partition.send(header(8, it))), [Ok(5), Ok(6)]);
+        let sent = [1, 0, 1].map(|it| partition.send_on(connection, header(8, it)));
+        assert_eq!(sent, [Err(HELD), Ok(5), Ok(6)]);
         assert!(partition.log.checkpoint.is_some());
     }
 }
@@ -261,38 +274,16 @@ fn a_follower_has_the_producers_and_the_transaction_index_of_its_leader() {
     assert_eq!(follower.end(8, MarkerKind::Commit), Err(ErrorCode::NotLeaderOrFollower));
 }
 
-#[test]
-fn a_missing_partition_closes_the_connection_of_a_producer() {
-    let send = |header| {
-        produce(
-            None::<&mut Partition<Disk>>,
-            &check(&encode(header, 0..1)).unwrap(),
-            Ok(None),
-            TODAY,
-        )
-    };
-    assert_eq!(send(header(7, 0)), Err(BatchRejection::Close));
-    assert_eq!(
-        send(BatchHeader::new(TODAY)),
-        Err(BatchRejection::Respond(ErrorCode::UnknownTopicOrPartition))
-    );
-    // Its topic was created again.
-    assert_eq!(Partition::new(Disk::default()).send(header(7, 30)), Ok(0));
-}
-
-#[test]
-fn a_damaged_batch_and_a_marker_of_a_client_are_rejected() {
-    let mut damaged = encode(header(7, 0), 0..1);
-    *damaged.last_mut().unwrap() ^= 1;
-    assert_eq!(check(&damaged).err(), Some(ErrorCode::CorruptMessage));
-    let control = encode(BatchHeader { is_control: true, ..header(7, 0) }, 0..1);
-    assert_eq!(check(&control).err(), Some(ErrorCode::InvalidRecord));
+struct Client {
+    producer: IdempotentProducer,
+    connection: ProducerConnection,
+    responses: Vec<Result<Receipt, ErrorCode>>,
 }
 
 /// The id of each client is its index. Responses wait for the high watermark.
 struct Broker {
     partition: Partition<Disk>,
-    clients: Vec<(IdempotentProducer, Vec<ErrorCode>)>,
+    clients: Vec<Client>,
     random: SeededRandom,
     ms: i64,
 }
@@ -302,7 +293,9 @@ impl Broker {
         let (log, random) = (&mut self.partition.log, &mut self.random);
         let client = random.random_range(0..self.clients.len());
         match random.random_range(0..40) {
-            0..8 => self.clients[client].0.send(0, random.random_range(1..=3), i64::MAX, false),
+            0..8 => {
+                self.clients[client].producer.send(0, random.random_range(1..=3), i64::MAX, false)
+            }
             8..10 => {
                 let outcomes = [WriteOutcome::NotStored, WriteOutcome::Unknown];
                 let outcome = outcomes.get(random.random_range(0..5));
@@ -317,7 +310,11 @@ impl Broker {
                 if random.random() {
                     self.partition = self.partition.restarted();
                 }
-                (0..self.clients.len()).for_each(|client| self.disconnect(client));
+                // The waiting responses fail, and their connections stay open.
+                let waiting = self.clients.iter_mut().flat_map(|it| &mut it.responses);
+                waiting
+                    .filter(|it| it.is_ok())
+                    .for_each(|it| *it = Err(ErrorCode::RequestTimedOut));
             }
             // An error of the storage only delays the deletion.
             13..16 => _ = self.partition.checkpoint_and_delete(random.random_range(0..99), TODAY),
@@ -329,28 +326,28 @@ impl Broker {
     }
 
     fn disconnect(&mut self, client: usize) {
-        self.clients[client].1.clear();
-        self.clients[client].0.handle_disconnect(BROKER, self.ms);
+        self.clients[client].responses.clear();
+        self.clients[client].connection = ProducerConnection::new();
+        self.clients[client].producer.handle_disconnect(BROKER, self.ms);
     }
 
     fn serve(&mut self, client: usize) {
-        let (producer, responses) = &mut self.clients[client];
+        let Client { producer, connection, responses } = &mut self.clients[client];
         let Some((_, attempts)) = producer.next_request(&[Some(BROKER)], self.ms) else { return };
         let Attempt { records, epoch, sequence, .. } = attempts[0].clone();
         let header = header(client.try_into().unwrap(), sequence);
         let bytes = encode(BatchHeader { producer_epoch: epoch, ..header }, records);
         let now = TODAY.saturating_add(self.ms);
-        match produce(Some(&mut self.partition), &check(&bytes).unwrap(), Ok(None), now) {
-            Ok(_) => responses.push(ErrorCode::None),
-            Err(BatchRejection::Respond(code)) => responses.push(code),
-            Err(BatchRejection::Close) => self.disconnect(client),
-        }
+        let mut batch = check(connection, bytes);
+        responses
+            .push(produce(&mut self.partition, &batch, None, now).map(|_| batch.take_receipt()));
     }
 
     fn respond(&mut self) {
         self.partition.log.high_watermark = self.partition.log.offsets().end;
-        for (producer, responses) in &mut self.clients {
-            for code in responses.drain(..) {
+        for Client { producer, responses, .. } in &mut self.clients {
+            for response in responses.drain(..) {
+                let code = response.map(Receipt::confirm).err().unwrap_or(ErrorCode::None);
                 producer.handle_response(BROKER, |_| code, self.ms);
             }
         }
@@ -362,7 +359,7 @@ impl Broker {
         (log.failure, log.calls_left, log.is_follower) = (None, Cell::new(None), false);
         for _ in 0..1_000 {
             self.respond();
-            if self.clients.iter().all(|it| it.0.is_flushed()) {
+            if self.clients.iter().all(|it| it.producer.is_flushed()) {
                 return;
             }
             (0..self.clients.len()).for_each(|client| self.serve(client));
@@ -375,9 +372,14 @@ impl Broker {
 #[test]
 fn the_host_of_the_lower_level_stores_each_record_once_and_gets_no_warning() {
     for seed in seeds(200) {
+        let clients = LIBRARIES.map(|it| Client {
+            producer: IdempotentProducer::new(it, 1),
+            connection: ProducerConnection::new(),
+            responses: Vec::new(),
+        });
         let mut broker = Broker {
             partition: Partition::new(Disk::default()),
-            clients: LIBRARIES.map(|it| (IdempotentProducer::new(it, 1), Vec::new())).into(),
+            clients: clients.into(),
             random: SeededRandom::new(seed),
             ms: 0,
         };
@@ -385,7 +387,7 @@ fn the_host_of_the_lower_level_stores_each_record_once_and_gets_no_warning() {
             (0..300).for_each(|_| broker.step());
             broker.drain();
         });
-        for (id, (producer, _)) in (0..).zip(&broker.clients) {
+        for (id, Client { producer, .. }) in (0..).zip(&broker.clients) {
             let stored = broker.partition.log.numbers_of(id);
             assert_eq!(producer.check(0, &stored), Ok(()), "seed {seed}");
         }

@@ -3,7 +3,7 @@
 
 use super::checked::{Call, Checked};
 use super::generator::Subject::{
-    Append, AppendStep, Expiry, Refusal, Replay, Reset, Snapshot, Transaction, Verification,
+    Append, AppendStep, Expiry, Replay, Reset, Snapshot, Transaction, Verification,
 };
 use super::generator::{Generator, Mix};
 use super::reference::Settings;
@@ -45,7 +45,6 @@ fn any_calls_match_the_model() {
     let subjects = &[
         (Append, 6),
         (AppendStep, 6),
-        (Refusal, 2),
         (Verification, 2),
         (Transaction, 2),
         (Expiry, 3),
@@ -79,12 +78,6 @@ fn evictions_match_the_model() {
 fn many_producers_match_the_model() {
     let subjects = &[(Append, 80), (Transaction, 12), (Expiry, 6), (Reset, 1)];
     run(4, 200, Mix { subjects, producers: 50, limits: &[16, 32, 33] });
-}
-
-#[test]
-fn refusals_match_the_model() {
-    let subjects = &[(Append, 8), (Refusal, 30), (Replay, 2), (Expiry, 2), (Reset, 1)];
-    run(120, 80, Mix { subjects, producers: 3, limits: &[1, 2, u32::MAX] });
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Random operations. Their values are relative to the current state, such as "the next sequence"
 //! or "the third batch from the end".
 
+use crate::log::CLIENT;
 use kafka_coordination::producer::{EpochBump, MarkerKind, Origin, Verify};
 use proptest::prelude::*;
 
@@ -119,7 +120,7 @@ fn data_spec() -> impl Strategy<Value = DataSpec> {
 
 fn origin() -> impl Strategy<Value = Origin> {
     prop_oneof![
-        8 => Just(Origin::Client),
+        8 => Just(CLIENT),
         2 => Just(Origin::Coordinator),
         1 => Just(Origin::RaftLeader),
     ]

@@ -2,14 +2,14 @@
 //! writes fail, and which follows, truncates and loads. No batch may be stored twice or out of order, a
 //! hold gives only retriable errors, and each hold ends.
 
-use super::{Partition, batch, header};
+use super::{Partition, batch, drop_batch, header};
 use crate::host::TODAY;
 use crate::seed::exact_seeds;
 use core::mem;
-use kafka_coordination::producer::BatchRejection::{Close, Respond};
+use kafka_coordination::producer::BatchRejection::Respond;
 use kafka_coordination::producer::{
-    BatchDecision, BatchRejection, BatchWrite, ClientBatch, PartitionProducers, ProducerConnection,
-    ProducerReplay, encode_records,
+    BatchDecision, BatchWrite, ClientBatch, PartitionProducers, ProducerConnection, ProducerReplay,
+    Receipt, encode_records,
 };
 use kafka_coordination::{ErrorCode, SeededRandom, Timestamp, WriteOutcome};
 use rand::RngExt;
@@ -18,9 +18,6 @@ use std::collections::VecDeque;
 
 const PRODUCER: i64 = 7;
 const REQUEST_TIMEOUT_MS: i64 = 60_000;
-const HOLD_MS: i64 = 60_000;
-/// The docs of `Busy` have a host close the connection of a batch that has waited for so long.
-const MAX_WAIT_MS: i64 = 300_000;
 
 /// A batch of one record, of the producer or without a sequence of none.
 fn record(sequence: Option<i32>) -> Vec<u8> {
@@ -42,8 +39,8 @@ struct Connection {
     /// The batch that has got `Busy`.
     waiting: Option<(Request, ClientBatch)>,
     is_writing: bool,
-    /// The highest sequence that has had a success.
-    succeeded: Option<i32>,
+    /// That of the batch which waits or is written.
+    receipt: Option<Receipt>,
 }
 
 /// It uses the last connection.
@@ -68,9 +65,12 @@ struct World {
     /// What the other leader has stored beyond this log.
     ahead: Vec<i32>,
     connections: Vec<Connection>,
+    /// The successes that are not committed, with their sequences.
+    uncommitted: Vec<(i32, Receipt)>,
+    /// Without it, each request has a new connection, which leaves Kafka's rules.
+    keeps_connections: bool,
     client: Client,
     ms: i64,
-    first_error_ms: Option<i64>,
     seed: u64,
 }
 
@@ -120,24 +120,14 @@ impl World {
         }
     }
 
-    fn respond(&mut self, index: usize, sequence: i32, result: Result<(), BatchRejection>) {
-        match result {
-            Err(Close) => return self.close(index),
-            Err(Respond(_)) => _ = self.first_error_ms.get_or_insert(self.ms),
-            Ok(()) => {
-                let connection = &mut self.connections[index];
-                connection.succeeded = connection.succeeded.max(Some(sequence));
-            }
-        }
+    fn respond(&mut self, index: usize, sequence: i32, result: Result<(), ErrorCode>) {
+        let receipt = self.connections[index].receipt.take().unwrap();
+        self.uncommitted.extend(result.is_ok().then_some((sequence, receipt)));
         if index != self.current() {
             return;
         }
-        if let Err(Respond(code)) = result {
-            // A hold ends after a minute, even if a batch is then in flight behind a held one. That
-            // batch gets this error, as it does from Kafka at once, and Java's client retries it.
-            let is_after_hold = code == ErrorCode::OutOfOrderSequenceNumber
-                && self.first_error_ms.is_some_and(|it| self.ms - it >= HOLD_MS);
-            assert!(code.is_retriable() || is_after_hold, "seed {}: {code}", self.seed);
+        if let Err(code) = result {
+            assert!(code.is_retriable() || !self.keeps_connections, "seed {}: {code}", self.seed);
             self.client.has_failed = true;
         } else {
             self.client.acknowledged = self.client.acknowledged.max(sequence + 1);
@@ -145,8 +135,15 @@ impl World {
         self.client.in_flight.retain(|it| it.sequence != sequence);
     }
 
+    /// All up to the last acknowledged batch is committed.
+    fn confirm_committed(&mut self) {
+        let committed = self.uncommitted.extract_if(.., |it| it.0 < self.client.acknowledged);
+        committed.for_each(|it| it.1.confirm());
+    }
+
     fn store(&mut self, sequence: Option<i32>, bytes: Vec<u8>) {
-        assert!(sequence.is_none_or(|it| it == self.stored()), "seed {}: {sequence:?}", self.seed);
+        let is_next = sequence.is_none_or(|it| it == self.stored());
+        assert!(is_next, "seed {}: the batch {sequence:?} is stored out of order", self.seed);
         self.log.push((sequence, bytes));
     }
 
@@ -155,21 +152,23 @@ impl World {
         if connection.is_writing {
             return;
         }
-        let (request, batch) = match (connection.waiting.take(), &connection.state) {
+        let (request, batch) = match (connection.waiting.take(), &mut connection.state) {
             (Some(waiting), _) => waiting,
             (None, None) => return,
             (None, Some(state)) => {
                 let Some(request) = connection.unread.pop_front() else { return };
-                match state.check(record(Some(request.sequence))) {
-                    Ok(batch) => (request, batch),
-                    Err(rejection) => return self.respond(index, request.sequence, Err(rejection)),
+                if !self.keeps_connections {
+                    *state = ProducerConnection::new();
                 }
+                let mut batch = state.check("orders", 0, record(Some(request.sequence))).unwrap();
+                connection.receipt = Some(batch.take_receipt());
+                (request, batch)
             }
         };
         let decision = if self.is_missing {
-            Err(PartitionProducers::refuse_missing(batch, ErrorCode::UnknownTopicOrPartition))
+            Err(ErrorCode::UnknownTopicOrPartition)
         } else if self.is_follower {
-            Err(self.producers.refuse(batch, ErrorCode::NotLeaderOrFollower, now))
+            Err(ErrorCode::NotLeaderOrFollower)
         } else {
             self.producers.begin_write(batch, end, now)
         };
@@ -184,7 +183,7 @@ impl World {
     }
 
     fn begin_other_write(&mut self) {
-        let batch = ProducerConnection::new().check(record(None)).unwrap();
+        let batch = ProducerConnection::new().check("orders", 0, record(None)).unwrap();
         if let Ok(BatchDecision::Write(it)) =
             self.producers.begin_write(batch, self.end(), self.now())
         {
@@ -204,7 +203,6 @@ impl World {
         }
     }
 
-    /// All up to the last acknowledged batch is committed.
     fn take_checkpoint(&mut self) {
         let is_acknowledged = |it: &(Option<i32>, _)| it.0 < Some(self.client.acknowledged);
         let committed = self.log.iter().take_while(|it| is_acknowledged(it)).count();
@@ -252,15 +250,11 @@ impl World {
     }
 
     /// Cuts off a batch that the client has not had acknowledged. A success for it on an abandoned
-    /// connection has waited for replication, so the host closes that connection in its place.
+    /// connection has waited for replication, so the host drops its receipt.
     fn truncate(&mut self) {
         let acknowledged = Some(self.client.acknowledged);
         let Some((sequence, _)) = self.log.pop_if(|it| it.0 >= acknowledged) else { return };
-        for index in 0..self.connections.len() {
-            if self.connections[index].succeeded >= sequence {
-                self.close(index);
-            }
-        }
+        self.uncommitted.retain(|it| Some(it.0) < sequence);
         self.begin_load();
     }
 
@@ -270,13 +264,6 @@ impl World {
         if self.client.in_flight.front().is_some_and(|it| now_ms - it.sent_ms >= REQUEST_TIMEOUT_MS)
         {
             self.connect();
-        }
-        for index in 0..self.connections.len() {
-            let Connection { waiting, unread, .. } = &self.connections[index];
-            let mut requests = waiting.iter().map(|it| &it.0).chain(unread);
-            if requests.any(|it| now_ms - it.sent_ms >= MAX_WAIT_MS) {
-                self.close(index);
-            }
         }
     }
 
@@ -309,14 +296,14 @@ impl World {
             89..92 if self.write.is_none() && self.ahead.is_empty() => self.truncate(),
             92..94 => self.is_missing = false,
             94 => _ = self.producers.expire(self.now()),
-            // In the other runs the clock stands still, so that no hold ends by its time.
-            95..100 if self.seed.is_multiple_of(2) => {
-                let steps_ms = [100, 1_000, 10_000, 29_000, 29_000, 59_000, MAX_WAIT_MS];
+            95..100 => {
+                let steps_ms = [100, 1_000, 10_000, 29_000, 29_000, 59_000, 300_000];
                 self.advance(*steps_ms.choose(random).unwrap());
             }
             100.. => self.take_checkpoint(),
             _ => {}
         }
+        self.confirm_committed();
     }
 
     /// Without faults, and with a clock that stands still, the client gets on.
@@ -339,8 +326,7 @@ impl World {
     }
 }
 
-#[test]
-fn no_late_request_or_load_breaks_the_order_and_each_hold_ends() {
+fn run(keeps_connections: bool) {
     for seed in exact_seeds(500) {
         let random = &mut SeededRandom::new(seed);
         let mut world = World {
@@ -353,42 +339,46 @@ fn no_late_request_or_load_breaks_the_order_and_each_hold_ends() {
             is_missing: random.random_ratio(1, 8),
             ahead: Vec::new(),
             connections: Vec::new(),
+            uncommitted: Vec::new(),
+            keeps_connections,
             client: Client::default(),
             ms: 0,
-            first_error_ms: None,
             seed,
         };
         world.connect();
         world.catch_up();
         (0..200).for_each(|_| world.step(random));
         world.heal();
-        world.connections.clear();
-        world.producers.expire(world.now().saturating_add(MAX_WAIT_MS));
-        assert!(!format!("{:?}", world.producers).contains("Refusal {"), "seed {seed}");
     }
 }
 
 #[test]
+fn no_late_request_or_load_breaks_the_order_and_each_hold_ends() {
+    run(true);
+}
+
+#[test]
+#[should_panic(expected = "is stored out of order")]
+fn with_a_new_connection_for_each_request_a_batch_overtakes() {
+    run(false);
+}
+
+#[test]
 fn a_batch_that_is_refused_again_behind_another_holds_back_the_next() {
-    const NOT_LEADER: ErrorCode = ErrorCode::NotLeaderOrFollower;
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-    assert_eq!(partition.send(&connection, batch(PRODUCER, 0)), Ok(0..2));
-    for sequence in [2, 4] {
-        let refused = partition.refuse(&connection, batch(PRODUCER, sequence), NOT_LEADER);
-        assert_eq!(refused, Respond(NOT_LEADER));
+    let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
+    assert_eq!(partition.send(&mut connection, batch(PRODUCER, 0)), Ok(0..2));
+    for sequence in [2, 4, 4] {
+        drop_batch(&mut connection, batch(PRODUCER, sequence));
     }
-    // Another leader stores the first of them, and the client returns just before the hold ends.
-    partition.now = TODAY.saturating_add(59_900);
-    assert_eq!(partition.refuse(&connection, batch(PRODUCER, 4), NOT_LEADER), Respond(NOT_LEADER));
-    partition.now = TODAY.saturating_add(60_100);
+    // Another leader has stored the first of them.
     let fetched = [&2_i64.to_be_bytes(), &batch(PRODUCER, 2)[8..]].concat();
     let write = partition.producers.begin_replica_write(fetched, 2, partition.now).unwrap();
     assert_eq!(partition.finish(write, WriteOutcome::Stored), Ok(2..4));
 
-    let held = partition.send(&connection, batch(PRODUCER, 6));
+    let held = partition.send(&mut connection, batch(PRODUCER, 6));
     assert!(matches!(held, Err(Respond(code)) if code.is_retriable()), "{held:?}");
     assert_eq!(
-        [4, 6].map(|it| partition.send(&connection, batch(PRODUCER, it))),
+        [4, 6].map(|it| partition.send(&mut connection, batch(PRODUCER, it))),
         [Ok(4..6), Ok(6..8)]
     );
 }

@@ -1,14 +1,14 @@
 //! Loads, and the writes of a follower.
 
 use super::{
-    DAY_MS, NO_PRODUCER, Partition, STORAGE_ERROR, TIMED_OUT, batch, damaged, encode, header,
+    DAY_MS, HELD_BACK, NO_PRODUCER, Partition, STORAGE_ERROR, batch, damaged, drop_batch, encode,
+    header,
 };
 use crate::events::without_host_mistakes;
 use crate::host::{TODAY, YEARS_AGO};
 use core::ops::Range;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::WriteOutcome::{NotStored, Stored, Unknown};
-use kafka_coordination::producer::BatchRejection::Respond;
 use kafka_coordination::producer::PartitionProducersError::{
     self, Batch, Busy, EndOffset, Gap, NotLoaded, Producer, Superseded,
 };
@@ -69,39 +69,38 @@ fn a_load_fails_for_offsets_that_are_assigned_twice() {
 
 #[test]
 fn only_the_latest_load_of_a_partition_counts() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
     let [earlier, latest] = [(); 2].map(|()| partition.producers.begin_load(0, TODAY).unwrap());
     let foreign = PartitionProducers::new(1).begin_load(0, TODAY).unwrap();
     for replay in [earlier, foreign] {
         assert_eq!(partition.producers.finish_load(replay, 0), Err(Superseded));
         assert!(!partition.producers.needs_load());
-        assert_eq!(partition.send(&connection, batch(7, 0)), STORAGE_ERROR);
+        assert_eq!(partition.send(&mut connection, batch(7, 0)), STORAGE_ERROR);
     }
     assert_eq!(partition.producers.finish_load(latest, 0), Ok(()));
-    assert_eq!(partition.send(&connection, batch(7, 0)), Ok(0..2));
+    assert_eq!(partition.send(&mut connection, batch(7, 0)), Ok(0..2));
 }
 
 #[test]
 fn the_retry_of_a_truncated_batch_is_not_overtaken_after_a_refusal_during_the_load() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-    partition.send(&connection, batch(7, 0)).unwrap();
+    let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
+    partition.send(&mut connection, batch(7, 0)).unwrap();
     partition.log.clear();
     let replay = partition.producers.begin_load(0, TODAY).unwrap();
-    assert_eq!(partition.send(&connection, batch(7, 0)), STORAGE_ERROR);
+    assert_eq!(partition.send(&mut connection, batch(7, 0)), STORAGE_ERROR);
     partition.producers.finish_load(replay, 0).unwrap();
-    assert_eq!(partition.send(&connection, batch(7, 2)), STORAGE_ERROR);
+    assert_eq!(partition.send(&mut connection, batch(7, 2)), HELD_BACK);
 }
 
 #[test]
 fn a_refused_retry_of_a_stored_batch_is_not_overtaken_after_a_truncation() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-    partition.send(&ProducerConnection::new(), batch(7, 0)).unwrap();
-    let code = ErrorCode::NotLeaderOrFollower;
-    assert_eq!(partition.refuse(&connection, batch(7, 0), code), Respond(code));
+    let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
+    partition.send(&mut ProducerConnection::new(), batch(7, 0)).unwrap();
+    drop_batch(&mut connection, batch(7, 0));
     partition.producers.expire(TODAY);
     partition.log.clear();
     partition.load();
-    assert_eq!(partition.send(&connection, batch(7, 2)), Err(Respond(code)));
+    assert_eq!(partition.send(&mut connection, batch(7, 2)), HELD_BACK);
 }
 
 #[test]
@@ -110,7 +109,7 @@ fn a_load_keeps_a_producer_of_old_records_and_verifies_no_checksum() {
     let mut partition = Partition { log: vec![damaged(encode(old))], ..Partition::unloaded() };
     partition.load();
     partition.now = TODAY.saturating_add(3_599_999);
-    assert_eq!(partition.send(&ProducerConnection::new(), encode(old)), Ok(0..2));
+    assert_eq!(partition.send(&mut ProducerConnection::new(), encode(old)), Ok(0..2));
 }
 
 #[test]
@@ -118,7 +117,8 @@ fn a_follower_writes_the_whole_batches_of_a_fetch_and_then_recognises_their_retr
     let mut follower = Partition::new();
     let whole = [stored(2, 0), stored(6, 2)].concat();
     let fetched = [&whole[..], &stored(8, 4)[..40]].concat();
-    for (outcome, response) in [(NotStored, STORAGE_ERROR), (Stored, Ok(0..8))] {
+    for (outcome, response) in [(NotStored, Err(ErrorCode::KafkaStorageError)), (Stored, Ok(0..8))]
+    {
         let write = follower.producers.begin_replica_write(fetched.clone(), 0, TODAY).unwrap();
         assert_eq!((&write.bytes()[..], write.offsets()), (&whole[..], 0..8));
         assert_eq!(follower.producers.finish_write(write, outcome, TODAY), response);
@@ -127,15 +127,15 @@ fn a_follower_writes_the_whole_batches_of_a_fetch_and_then_recognises_their_retr
     assert_eq!(follower.producers.finish_write(empty, Stored, TODAY), Ok(8..8));
 
     follower.log = vec![stored(2, 0), stored(6, 2)];
-    let connection = ProducerConnection::new();
-    let sent = [0, 2, 4].map(|it| follower.send(&connection, batch(7, it)));
+    let mut connection = ProducerConnection::new();
+    let sent = [0, 2, 4].map(|it| follower.send(&mut connection, batch(7, it)));
     assert_eq!(sent, [Ok(2..4), Ok(6..8), Ok(8..10)]);
 }
 
 #[test]
 fn a_follower_writes_nothing_of_a_bad_fetch() {
     let mut follower = Partition::new();
-    follower.send(&ProducerConnection::new(), batch(NO_PRODUCER, 0)).unwrap();
+    follower.send(&mut ProducerConnection::new(), batch(NO_PRODUCER, 0)).unwrap();
     let producers = &mut follower.producers;
     let mut error = |batches: &[Vec<u8>]| {
         producers.begin_replica_write(batches.concat(), 2, TODAY).unwrap_err()
@@ -152,48 +152,8 @@ fn a_follower_writes_nothing_of_a_bad_fetch() {
 
     let write = producers.begin_replica_write(stored(2, 0), 2, TODAY).unwrap();
     assert_eq!(producers.begin_replica_write(stored(2, 0), 2, TODAY).unwrap_err(), Busy);
-    assert_eq!(producers.finish_write(write, Unknown, TODAY), TIMED_OUT);
+    assert_eq!(producers.finish_write(write, Unknown, TODAY), Err(ErrorCode::RequestTimedOut));
     assert_eq!(producers.begin_replica_write(stored(2, 0), 2, TODAY).unwrap_err(), NotLoaded);
-}
-
-#[test]
-fn the_refusals_of_stored_batches_displace_no_other_in_a_load() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-    let abandoned = [ProducerConnection::new(), ProducerConnection::new()];
-    for (abandoned, sequence) in abandoned.iter().zip([0, 2]) {
-        partition.fail(abandoned, batch(7, sequence), NotStored);
-        partition.send(&connection, batch(7, sequence)).unwrap();
-    }
-    partition.fail(&connection, batch(7, 4), NotStored);
-    partition.load();
-    assert_eq!(partition.send(&ProducerConnection::new(), batch(7, 6)), STORAGE_ERROR);
-}
-
-#[test]
-fn the_refusal_of_a_stored_batch_holds_nothing_back_during_a_load() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-    let abandoned = ProducerConnection::new();
-    _ = partition.refuse(&abandoned, batch(7, 0), ErrorCode::NotLeaderOrFollower);
-    partition.send(&connection, batch(7, 0)).unwrap();
-    partition.now = TODAY.saturating_add(299_999);
-    drop(partition.producers.begin_load(0, partition.now));
-    let during_load = partition.send(&connection, batch(7, 2));
-    // That batch has a refusal of its own, which outlasts the first.
-    partition.now = TODAY.saturating_add(300_000);
-    partition.load();
-    let after_load = partition.send(&connection, batch(7, 4));
-    assert_eq!([during_load, after_load], [STORAGE_ERROR; 2]);
-}
-
-#[test]
-fn the_refusals_of_stored_batches_take_no_room_during_a_load() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-    partition.producers.set_producers_max(1).unwrap();
-    let abandoned = ProducerConnection::new();
-    partition.fail(&abandoned, batch(7, 0), NotStored);
-    partition.send(&connection, batch(7, 0)).unwrap();
-    drop(partition.producers.begin_load(0, TODAY));
-    assert_eq!(partition.send(&connection, batch(8, 0)), STORAGE_ERROR);
 }
 
 /// A transaction of producer 7 with its commit marker, which take three offsets.

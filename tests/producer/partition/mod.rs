@@ -3,7 +3,6 @@
 
 mod late_requests;
 mod loads;
-mod missing;
 mod model;
 
 use crate::events::{host_mistakes, warnings, without_host_mistakes};
@@ -11,7 +10,7 @@ use crate::host::TODAY;
 use core::ops::Range;
 use core::time::Duration;
 use kafka_coordination::WriteOutcome::{NotStored, Stored, Unknown};
-use kafka_coordination::producer::BatchRejection::{Close, Respond};
+use kafka_coordination::producer::BatchRejection::Respond;
 use kafka_coordination::producer::{
     BatchDecision, BatchHeader, BatchRejection, BatchWrite, PartitionProducers,
     PartitionProducersError, ProducerAppendError, ProducerConnection, RecordBatch, encode_records,
@@ -23,7 +22,6 @@ type Response = Result<Range<i64>, BatchRejection>;
 const STORAGE_ERROR: Response = Err(Respond(ErrorCode::KafkaStorageError));
 const TIMED_OUT: Response = Err(Respond(ErrorCode::RequestTimedOut));
 const HELD_BACK: Response = Err(Respond(ErrorCode::NotEnoughReplicas));
-const TOO_LARGE: ErrorCode = ErrorCode::MessageTooLarge;
 const NO_PRODUCER: i64 = -1;
 const DAY_MS: i64 = 86_400_000;
 
@@ -46,6 +44,11 @@ fn batch(producer_id: i64, base_sequence: i32) -> Vec<u8> {
 fn damaged(mut bytes: Vec<u8>) -> Vec<u8> {
     *bytes.last_mut().unwrap() ^= 1;
     bytes
+}
+
+/// The host responds with an error of its own.
+fn drop_batch(connection: &mut ProducerConnection, bytes: Vec<u8>) {
+    drop(connection.check("orders", 0, bytes).unwrap());
 }
 
 /// A host's partition.
@@ -78,13 +81,17 @@ impl Partition {
 
     fn begin(
         &mut self,
-        connection: &ProducerConnection,
+        connection: &mut ProducerConnection,
         bytes: Vec<u8>,
     ) -> Result<BatchDecision, BatchRejection> {
-        self.producers.begin_write(connection.check(bytes)?, self.end(), self.now)
+        Ok(self.producers.begin_write(
+            connection.check("orders", 0, bytes)?,
+            self.end(),
+            self.now,
+        )?)
     }
 
-    fn permit(&mut self, connection: &ProducerConnection, bytes: Vec<u8>) -> BatchWrite {
+    fn permit(&mut self, connection: &mut ProducerConnection, bytes: Vec<u8>) -> BatchWrite {
         match self.begin(connection, bytes) {
             Ok(BatchDecision::Write(write)) => write,
             other => panic!("{other:?}"),
@@ -95,106 +102,75 @@ impl Partition {
         if outcome == Stored {
             self.log.push(write.bytes().to_vec());
         }
-        self.producers.finish_write(write, outcome, self.now)
+        Ok(self.producers.finish_write(write, outcome, self.now)?)
     }
 
-    fn fail(&mut self, connection: &ProducerConnection, bytes: Vec<u8>, outcome: WriteOutcome) {
+    fn fail(&mut self, connection: &mut ProducerConnection, bytes: Vec<u8>, outcome: WriteOutcome) {
         let write = self.permit(connection, bytes);
         let expected = if outcome == Unknown { TIMED_OUT } else { STORAGE_ERROR };
         assert_eq!(self.finish(write, outcome), expected);
     }
 
-    fn send(&mut self, connection: &ProducerConnection, bytes: Vec<u8>) -> Response {
+    fn send(&mut self, connection: &mut ProducerConnection, bytes: Vec<u8>) -> Response {
         match self.begin(connection, bytes)? {
             BatchDecision::Write(write) => self.finish(write, Stored),
             BatchDecision::Duplicate(offsets) => Ok(offsets),
             BatchDecision::Busy(batch) => panic!("{batch:?}"),
         }
     }
-
-    fn refuse(
-        &mut self,
-        connection: &ProducerConnection,
-        bytes: Vec<u8>,
-        code: ErrorCode,
-    ) -> BatchRejection {
-        self.producers.refuse(connection.check(bytes).unwrap(), code, self.now)
-    }
 }
 
 #[test]
 fn a_wrong_batch_gets_an_error_that_clients_do_not_retry_and_holds_nothing_back() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
     let first = BatchHeader { producer_epoch: 1, ..header(7, 7) };
-    assert_eq!(partition.send(&connection, encode(first)), Ok(0..2));
+    assert_eq!(partition.send(&mut connection, encode(first)), Ok(0..2));
     let (next, plain) = (BatchHeader { base_sequence: 9, ..first }, header(NO_PRODUCER, 0));
     for (header, code) in [
+        (BatchHeader { base_sequence: 11, ..next }, ErrorCode::OutOfOrderSequenceNumber),
         (BatchHeader { is_control: true, ..plain }, ErrorCode::InvalidRecord),
         (BatchHeader { base_offset: 2, ..next }, ErrorCode::InvalidRecord),
         (BatchHeader { base_sequence: -1, ..next }, ErrorCode::InvalidRecord),
         (BatchHeader { is_transactional: true, ..next }, ErrorCode::InvalidTxnState),
         (BatchHeader { is_transactional: true, ..plain }, ErrorCode::InvalidTxnState),
         (BatchHeader { producer_epoch: 0, ..next }, ErrorCode::InvalidProducerEpoch),
-        (BatchHeader { base_sequence: 11, ..next }, ErrorCode::OutOfOrderSequenceNumber),
     ] {
-        assert_eq!(partition.send(&connection, encode(header)), Err(Respond(code)), "{header:?}");
+        assert_eq!(
+            partition.send(&mut connection, encode(header)),
+            Err(Respond(code)),
+            "{header:?}"
+        );
     }
     let two_batches = [encode(next), encode(next)].concat();
-    assert_eq!(partition.send(&connection, two_batches), Err(Respond(ErrorCode::InvalidRecord)));
-    assert_eq!(partition.refuse(&connection, encode(next), TOO_LARGE), Respond(TOO_LARGE));
-    let denied = ErrorCode::TopicAuthorizationFailed;
-    assert_eq!(connection.check(encode(next)).unwrap().reject(denied), Respond(denied));
-    assert_eq!(partition.send(&connection, encode(next)), Ok(2..4));
+    assert_eq!(
+        partition.send(&mut connection, two_batches),
+        Err(Respond(ErrorCode::InvalidRecord))
+    );
+    drop_batch(&mut connection, encode(next));
+    assert_eq!(partition.send(&mut connection, encode(next)), Ok(2..4));
 }
 
 #[test]
 fn no_batch_overtakes_a_first_one_that_is_split() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
     let large = encode_records(header(7, 0), [(&b"key"[..], None); 4]).unwrap();
-    assert_eq!(partition.refuse(&connection, large, TOO_LARGE), Respond(TOO_LARGE));
+    drop_batch(&mut connection, large);
     partition.load();
-    assert_eq!([4, 6].map(|it| partition.send(&connection, batch(7, it))), [HELD_BACK; 2]);
-    assert_eq!(Partition::new().send(&connection, batch(7, 0)), Ok(0..2));
-    let retries = [0, 2, 4, 6].map(|it| partition.send(&connection, batch(7, it)));
+    assert_eq!([4, 6].map(|it| partition.send(&mut connection, batch(7, it))), [HELD_BACK; 2]);
+    let retries = [0, 2, 4, 6].map(|it| partition.send(&mut connection, batch(7, it)));
     assert_eq!(retries, [Ok(0..2), Ok(2..4), Ok(4..6), Ok(6..8)]);
 }
 
 #[test]
 fn a_client_that_gives_a_first_batch_up_goes_on_in_either_epoch_and_repeats_nothing() {
     for (producer_epoch, base_sequence) in [(0, 2), (1, 0)] {
-        let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-        assert_eq!(partition.refuse(&connection, batch(7, 0), TOO_LARGE), Respond(TOO_LARGE));
-        assert_eq!(partition.send(&connection, batch(7, 2)), HELD_BACK);
+        let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
+        drop_batch(&mut connection, batch(7, 0));
+        assert_eq!(partition.send(&mut connection, batch(7, 2)), HELD_BACK);
         let retry = || encode(BatchHeader { producer_epoch, ..header(7, base_sequence) });
-        assert_eq!(partition.send(&connection, retry()), Ok(0..2));
-        assert_eq!(partition.send(&ProducerConnection::new(), retry()), Ok(0..2));
+        assert_eq!(partition.send(&mut connection, retry()), Ok(0..2));
+        assert_eq!(partition.send(&mut ProducerConnection::new(), retry()), Ok(0..2));
     }
-}
-
-#[test]
-fn a_client_whose_batches_are_all_refused_gets_each_error_and_holds_no_other_producer_back() {
-    for code in [TOO_LARGE, ErrorCode::TopicAuthorizationFailed] {
-        let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-        for sequence in (0..20).step_by(2) {
-            assert_eq!(partition.refuse(&connection, batch(7, sequence), code), Respond(code));
-        }
-        assert_eq!(partition.send(&connection, batch(8, 20)), Ok(0..2));
-        assert_eq!(partition.send(&connection, batch(7, 20)), HELD_BACK);
-    }
-}
-
-#[test]
-fn a_partition_remembers_the_errors_of_1024_producers_of_a_connection_and_then_closes_it() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-    let other = ProducerConnection::new();
-    assert_eq!(partition.refuse(&other, batch(7, 0), TOO_LARGE), Respond(TOO_LARGE));
-    for id in 0..1_024 {
-        assert_eq!(partition.refuse(&connection, batch(id, 0), TOO_LARGE), Respond(TOO_LARGE));
-    }
-    assert_eq!([0, 1_023].map(|it| partition.send(&connection, batch(it, 2))), [HELD_BACK; 2]);
-    assert_eq!(partition.refuse(&connection, batch(1_024, 0), TOO_LARGE), Respond(TOO_LARGE));
-    assert_eq!(partition.send(&connection, batch(1_024, 2)), Err(Close));
-    assert_eq!(partition.send(&other, batch(7, 2)), HELD_BACK);
 }
 
 #[test]
@@ -203,13 +179,13 @@ fn a_loaded_partition_lists_and_counts_its_producers() {
         let producers = it.producers.producers()?;
         Ok(producers.map(|(id, entry)| (id, entry.window().last_sequence())).collect())
     }
-    let (mut partition, connection) = (Partition::unloaded(), ProducerConnection::new());
+    let (mut partition, mut connection) = (Partition::unloaded(), ProducerConnection::new());
     assert_eq!(listed(&partition), Err(PartitionProducersError::NotLoaded));
     partition.load();
     for bytes in [batch(8, 0), batch(7, 4), batch(NO_PRODUCER, 0)] {
-        partition.send(&connection, bytes).unwrap();
+        partition.send(&mut connection, bytes).unwrap();
     }
-    let write = partition.permit(&connection, batch(9, 0));
+    let write = partition.permit(&mut connection, batch(9, 0));
     assert_eq!(listed(&partition), Ok(vec![(7, 5), (8, 1)]));
     assert_eq!(partition.producers.stats().producers, 2);
     drop(write);
@@ -234,70 +210,62 @@ fn a_follower_whose_log_starts_inside_a_batch_goes_on_from_that_batch() {
 
 #[test]
 fn no_batch_overtakes_one_that_a_busy_partition_has_given_back() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-    let write = partition.permit(&connection, batch(8, 0));
-    let [first, second] = [0, 2].map(|it| match partition.begin(&connection, batch(7, it)) {
+    let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
+    let write = partition.permit(&mut connection, batch(8, 0));
+    let [first, second] = [0, 2].map(|it| match partition.begin(&mut connection, batch(7, it)) {
         Ok(BatchDecision::Busy(batch)) => batch,
         other => panic!("{other:?}"),
     });
     partition.finish(write, Stored).unwrap();
-    assert_eq!(partition.producers.begin_write(second, 2, TODAY).err(), HELD_BACK.err());
+    assert_eq!(
+        partition.producers.begin_write(second, 2, TODAY).err(),
+        Some(ErrorCode::NotEnoughReplicas)
+    );
     let first = partition.producers.begin_write(first, 2, TODAY);
     let Ok(BatchDecision::Write(first)) = first else { panic!("{first:?}") };
     assert_eq!(partition.finish(first, Stored), Ok(2..4));
-    assert_eq!(partition.send(&connection, batch(7, 2)), Ok(4..6));
+    assert_eq!(partition.send(&mut connection, batch(7, 2)), Ok(4..6));
 }
 
 #[test]
-fn a_batch_that_waits_displaces_no_earlier_refusal() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-    partition.fail(&connection, batch(7, 0), NotStored);
-    let write = partition.permit(&connection, batch(7, 0));
-    let second = connection.check(batch(7, 2)).unwrap();
-    let refusal = partition.producers.refuse(second, ErrorCode::KafkaStorageError, TODAY);
-    assert_eq!(Err(refusal), STORAGE_ERROR);
-    let Ok(BatchDecision::Busy(third)) = partition.begin(&connection, batch(7, 4)) else {
+fn a_batch_that_waits_does_not_overtake_a_failed_one() {
+    let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
+    partition.fail(&mut connection, batch(7, 0), NotStored);
+    let write = partition.permit(&mut connection, batch(7, 0));
+    drop_batch(&mut connection, batch(7, 2));
+    let Ok(BatchDecision::Busy(third)) = partition.begin(&mut connection, batch(7, 4)) else {
         panic!()
     };
     partition.finish(write, Stored).unwrap();
-    assert_eq!(partition.producers.begin_write(third, 2, TODAY).err(), STORAGE_ERROR.err());
-}
-
-#[test]
-fn a_batch_that_waits_keeps_its_place_behind_a_refusal_that_has_ended() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-    partition.fail(&ProducerConnection::new(), batch(7, 0), NotStored);
-    partition.now = TODAY.saturating_add(300_000);
-    let write = partition.permit(&connection, batch(8, 0));
-    let [first, second] = [2, 4].map(|it| match partition.begin(&connection, batch(7, it)) {
-        Ok(BatchDecision::Busy(batch)) => batch,
-        other => panic!("{other:?}"),
-    });
-    partition.finish(write, Stored).unwrap();
-    assert_eq!(partition.producers.begin_write(second, 2, partition.now).err(), HELD_BACK.err());
-    let first = partition.producers.begin_write(first, 2, partition.now);
-    assert!(matches!(first, Ok(BatchDecision::Write(_))), "{first:?}");
+    assert_eq!(
+        partition.producers.begin_write(third, 2, TODAY).err(),
+        Some(ErrorCode::NotEnoughReplicas)
+    );
 }
 
 #[test]
 fn a_batch_beyond_the_last_offset_is_rejected() {
-    let (mut producers, connection) = (PartitionProducers::new(1), ProducerConnection::new());
+    let (mut producers, mut connection) = (PartitionProducers::new(1), ProducerConnection::new());
     let replay = producers.begin_load(i64::MAX - 1, TODAY).unwrap();
     producers.finish_load(replay, i64::MAX - 1).unwrap();
-    let result = producers.begin_write(connection.check(batch(7, 0)).unwrap(), i64::MAX - 1, TODAY);
-    assert_eq!(result.unwrap_err(), Respond(ErrorCode::InvalidRecord));
+    let result = producers.begin_write(
+        connection.check("orders", 0, batch(7, 0)).unwrap(),
+        i64::MAX - 1,
+        TODAY,
+    );
+    assert_eq!(result.unwrap_err(), ErrorCode::InvalidRecord);
 }
 
 #[test]
 fn a_write_has_the_clients_bytes_with_its_offset_and_the_leader_epoch() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
     let sent = BatchHeader { partition_leader_epoch: 9, ..header(NO_PRODUCER, 0) };
-    partition.send(&connection, encode(sent)).unwrap();
+    partition.send(&mut connection, encode(sent)).unwrap();
     partition.producers.set_leader_epoch(4);
     partition.load();
     let bytes = encode(sent);
     let address = bytes.as_ptr();
-    let write = partition.permit(&connection, bytes);
+    let write = partition.permit(&mut connection, bytes);
     assert_eq!((write.offsets(), write.bytes().as_ptr()), (2..4, address), "nothing is copied");
     partition.finish(write, Stored).unwrap();
     let expected = [(0, -1), (2, 4)].map(|(base_offset, partition_leader_epoch)| {
@@ -307,133 +275,84 @@ fn a_write_has_the_clients_bytes_with_its_offset_and_the_leader_epoch() {
 }
 
 #[test]
-fn a_failure_that_no_partition_remembers_closes_only_its_connection_for_producers() {
-    const CORRUPT: BatchRejection = Respond(ErrorCode::CorruptMessage);
-    let failures: [fn(&mut Partition, &ProducerConnection); 6] = [
-        |_, it| assert_eq!(it.check(damaged(batch(7, 0))).unwrap_err(), CORRUPT),
-        |_, it| assert_eq!(it.check(batch(7, 0)[..30].to_vec()).unwrap_err(), CORRUPT),
-        |log, it| assert_eq!(log.refuse(it, batch(7, 0), ErrorCode::CorruptMessage), CORRUPT),
-        |_, it| drop(it.check(batch(7, 0))),
-        |_, it| {
-            let missing = ErrorCode::UnknownTopicOrPartition;
-            assert_eq!(it.check(batch(7, 0)).unwrap().reject(missing), Close);
-        },
-        |log, it| {
-            log.fail(it, batch(7, 0), NotStored);
-            *log = Partition::new();
-        },
-    ];
-    for fail in failures {
-        let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-        let waiting = connection.check(batch(7, 2)).unwrap();
-        fail(&mut partition, &connection);
-        assert_eq!(partition.producers.begin_write(waiting, 0, TODAY).unwrap_err(), Close);
-        assert_eq!(connection.check(batch(7, 2)).unwrap_err(), Close);
-        assert_eq!(partition.send(&connection, batch(NO_PRODUCER, 0)), Ok(0..2));
-        assert_eq!(partition.send(&ProducerConnection::new(), batch(7, 0)), Ok(2..4));
+fn no_batch_overtakes_a_failed_one_in_a_partition_that_is_new_or_replaced() {
+    for [first, second, third] in [[0, 2, 4], [50, 52, 54], [i32::MAX - 1, 0, 2]] {
+        let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
+        partition.fail(&mut connection, batch(7, first), NotStored);
+        partition = Partition::new();
+        let sequences = [second, third, first, second, third];
+        let responses = sequences.map(|it| partition.send(&mut connection, batch(7, it)));
+        assert_eq!(responses, [HELD_BACK, HELD_BACK, Ok(0..2), Ok(2..4), Ok(4..6)]);
     }
 }
 
+/// The next batch goes to a partition that does not know the producer, as after a truncation.
 #[test]
-fn a_batch_without_a_producer_never_closes_its_connection() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-    let (plain, missing) = (|| batch(NO_PRODUCER, 0), ErrorCode::UnknownTopicOrPartition);
-    assert_eq!(connection.check(plain()).unwrap().reject(missing), Respond(missing));
-    drop(connection.check(plain()));
-    partition.fail(&connection, plain(), Unknown);
-    assert_eq!(partition.send(&connection, plain()), STORAGE_ERROR);
-    assert_eq!(Partition::new().send(&connection, batch(7, 0)), Ok(0..2));
+fn a_write_and_a_duplicate_confirm_their_batch_unless_the_host_has_taken_the_receipt() {
+    for (is_duplicate, is_taken) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
+        if is_duplicate {
+            partition.send(&mut ProducerConnection::new(), batch(7, 0)).unwrap();
+        }
+        let mut first = connection.check("orders", 0, batch(7, 0)).unwrap();
+        drop(is_taken.then(|| first.take_receipt()));
+        let offsets = match partition.producers.begin_write(first, partition.end(), TODAY) {
+            Ok(BatchDecision::Write(write)) if !is_duplicate => partition.finish(write, Stored),
+            Ok(BatchDecision::Duplicate(offsets)) if is_duplicate => Ok(offsets),
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(offsets, Ok(0..2));
+        let next = Partition::new().send(&mut connection, batch(7, 2));
+        assert_eq!(next, if is_taken { HELD_BACK } else { Ok(0..2) });
+    }
 }
 
 #[test]
 fn the_batch_of_a_dropped_connection_is_rejected() {
-    let late = ProducerConnection::new().check(batch(7, 0)).unwrap();
-    assert_eq!(Partition::new().producers.begin_write(late, 0, TODAY).unwrap_err(), Close);
+    let late = ProducerConnection::new().check("orders", 0, batch(7, 0)).unwrap();
+    let decision = Partition::new().producers.begin_write(late, 0, TODAY);
+    assert_eq!(decision.unwrap_err(), ErrorCode::NotEnoughReplicas);
 }
 
 #[test]
-fn a_host_of_judge_goes_on_after_each_stored_batch() {
-    let connection = ProducerConnection::new();
-    for sequence in [0, 2] {
-        let checked = connection.check(batch(7, sequence)).unwrap();
-        assert_eq!(checked.records().bytes(), batch(7, sequence));
-        assert_eq!(checked.records().header().base_sequence, sequence);
-        checked.mark_stored_after_judge();
-    }
-}
-
-#[test]
-fn a_rejection_without_an_error_acknowledges_nothing() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-    let (rejections, mistakes) = host_mistakes(|| {
-        let rejected = connection.check(batch(7, 0)).unwrap().reject(ErrorCode::None);
-        [rejected, partition.refuse(&connection, batch(7, 0), ErrorCode::None)]
-    });
-    assert_eq!((rejections, mistakes.len()), ([Respond(ErrorCode::UnknownServerError); 2], 2));
-}
-
-#[test]
-fn an_offline_partition_keeps_its_order_through_a_load_while_the_others_go_on() {
+fn an_offline_partition_keeps_its_order_while_the_others_go_on() {
     let (mut offline, mut healthy) = (Partition::unloaded(), Partition::new());
-    let (connection, code) = (ProducerConnection::new(), ErrorCode::NotLeaderOrFollower);
+    let mut connection = ProducerConnection::new();
     without_host_mistakes(|| {
         for sequence in (0..40).step_by(2) {
-            assert_eq!(offline.refuse(&connection, batch(7, 0), code), Respond(code));
+            drop(connection.check("payments", 0, batch(7, sequence)).unwrap());
             let offset = sequence.into();
-            assert_eq!(healthy.send(&connection, batch(7, sequence)), Ok(offset..offset + 2));
+            assert_eq!(healthy.send(&mut connection, batch(7, sequence)), Ok(offset..offset + 2));
         }
         offline.load();
-        assert_eq!(offline.send(&connection, batch(7, 2)), Err(Respond(code)));
-        assert_eq!([0, 2].map(|it| offline.send(&connection, batch(7, it))), [Ok(0..2), Ok(2..4)]);
+        let next = connection.check("payments", 0, batch(7, 40)).unwrap();
+        let decision = offline.producers.begin_write(next, 0, TODAY);
+        assert_eq!(decision.unwrap_err(), ErrorCode::NotEnoughReplicas);
     });
-}
-
-#[test]
-fn a_partition_whose_refusals_have_ended_closes_no_connection_when_it_is_dropped() {
-    let ends: [fn(&mut Partition); 2] = [|it| _ = it.producers.expire(it.now), Partition::load];
-    for end in ends {
-        for (ms, response) in [(299_999, Err(Close)), (300_000, Ok(0..2))] {
-            let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-            partition.fail(&connection, batch(7, 0), NotStored);
-            partition.fail(&connection, batch(7, 0), NotStored);
-            partition.now = TODAY.saturating_add(ms);
-            end(&mut partition);
-            drop(partition);
-            assert_eq!(Partition::new().send(&connection, batch(7, 0)), response);
-        }
-    }
-}
-
-#[test]
-fn only_its_own_producer_ends_the_refusal_of_a_connection() {
-    for (producer_id, response) in [(7, Ok(0..2)), (8, Err(Close))] {
-        let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-        partition.fail(&connection, batch(7, 0), NotStored);
-        partition.send(&connection, batch(producer_id, 0)).unwrap();
-        drop(partition);
-        assert_eq!(Partition::new().send(&connection, batch(7, 2)), response);
-    }
 }
 
 #[test]
 fn closed_connections_take_no_memory_and_open_ones_are_remembered() {
-    let (mut partition, open) = (Partition::new(), ProducerConnection::new());
-    partition.fail(&open, batch(7, 0), NotStored);
+    let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
+    partition.fail(&mut connection, batch(7, 0), NotStored);
     let memory = allocation_counter::measure(|| {
-        (0..1_000).for_each(|_| partition.fail(&ProducerConnection::new(), batch(7, 0), NotStored));
+        (0..1_000)
+            .for_each(|_| partition.fail(&mut ProducerConnection::new(), batch(7, 0), NotStored));
     });
-    assert!(memory.bytes_current < 1_000, "{memory:?}");
-    assert_eq!(partition.send(&open, batch(7, 2)), STORAGE_ERROR);
-    drop(partition);
-    assert_eq!(open.check(batch(7, 2)).unwrap_err(), Close);
+    assert_eq!(memory.bytes_current, 0);
+    assert_eq!(partition.send(&mut connection, batch(7, 2)), HELD_BACK);
 }
 
 #[test]
 fn a_busy_partition_gives_the_batch_back() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-    let write = partition.permit(&connection, batch(7, 0));
+    let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
+    let write = partition.permit(&mut connection, batch(7, 0));
     // The host's log may grow before the write is reported.
-    let second = partition.producers.begin_write(connection.check(batch(7, 2)).unwrap(), 2, TODAY);
+    let second = partition.producers.begin_write(
+        connection.check("orders", 0, batch(7, 2)).unwrap(),
+        2,
+        TODAY,
+    );
     let Ok(BatchDecision::Busy(second)) = second else { panic!("{second:?}") };
     assert_eq!(
         partition.producers.begin_load(0, TODAY).unwrap_err(),
@@ -447,7 +366,7 @@ fn a_busy_partition_gives_the_batch_back() {
 
 #[test]
 fn a_partition_that_may_differ_from_its_log_warns_once_and_accepts_nothing_until_its_load() {
-    type Cause = fn(&mut Partition, &ProducerConnection);
+    type Cause = fn(&mut Partition, &mut ProducerConnection);
     let causes: [(Cause, &str); 5] = [
         (|log, it| log.fail(it, batch(7, 0), Unknown), "waits_for"),
         (|log, it| drop(log.permit(it, batch(7, 0))), "host_must"),
@@ -456,78 +375,77 @@ fn a_partition_that_may_differ_from_its_log_warns_once_and_accepts_nothing_until
         (|log, _| *log = Partition::unloaded(), "waits_for"),
     ];
     for (cause, field) in causes {
-        let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+        let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
         let ((), logged) = warnings(|| {
-            cause(&mut partition, &connection);
+            cause(&mut partition, &mut connection);
             for bytes in [batch(7, 0), batch(NO_PRODUCER, 0), batch(7, 0)] {
-                assert_eq!(partition.send(&connection, bytes), STORAGE_ERROR);
+                assert_eq!(partition.send(&mut connection, bytes), STORAGE_ERROR);
                 assert!(partition.producers.needs_load());
             }
         });
         let is_named = |it: &String| it.contains(field) && it.contains("until it is loaded");
         assert!(matches!(&*logged, [it] if is_named(it)), "{logged:?}");
         partition.load();
-        assert_eq!(partition.send(&connection, batch(7, 2)), STORAGE_ERROR);
+        assert_eq!(partition.send(&mut connection, batch(7, 2)), HELD_BACK);
         let end = partition.end();
-        assert_eq!(partition.send(&connection, batch(7, 0)), Ok(end..end + 2));
+        assert_eq!(partition.send(&mut connection, batch(7, 0)), Ok(end..end + 2));
     }
 }
 
 #[test]
-fn a_write_that_may_be_stored_holds_later_batches_back_with_a_timeout() {
+fn a_write_that_may_be_stored_holds_later_batches_back() {
     let ends: [fn(&mut Partition, BatchWrite); 2] =
         [|it, write| assert_eq!(it.finish(write, Unknown), TIMED_OUT), |_, write| drop(write)];
     for end in ends {
-        let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-        let write = partition.permit(&connection, batch(7, 0));
+        let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
+        let write = partition.permit(&mut connection, batch(7, 0));
         end(&mut partition, write);
         partition.load();
-        let responses = [2, 0, 2].map(|it| partition.send(&connection, batch(7, it)));
-        assert_eq!(responses, [TIMED_OUT, Ok(0..2), Ok(2..4)]);
+        let responses = [2, 0, 2].map(|it| partition.send(&mut connection, batch(7, it)));
+        assert_eq!(responses, [HELD_BACK, Ok(0..2), Ok(2..4)]);
     }
 }
 
 #[test]
 fn the_write_of_a_replaced_partition_fails_and_causes_no_load() {
-    let (connection, mut partition) = (ProducerConnection::new(), Partition::new());
-    let stale = partition.permit(&connection, batch(7, 0));
+    let (mut connection, mut partition) = (ProducerConnection::new(), Partition::new());
+    let stale = partition.permit(&mut connection, batch(7, 0));
     partition = Partition::new();
-    let other = ProducerConnection::new();
-    let current = partition.permit(&other, batch(8, 0));
+    let current = partition.permit(&mut ProducerConnection::new(), batch(8, 0));
     let (response, mistakes) =
         host_mistakes(|| partition.producers.finish_write(stale, Stored, TODAY));
-    assert_eq!((response, mistakes.len()), (TIMED_OUT, 1));
+    assert_eq!((response, mistakes.len()), (Err(ErrorCode::RequestTimedOut), 1));
     assert_eq!(partition.finish(current, Stored), Ok(0..2));
     assert!(!partition.producers.needs_load());
-    assert_eq!(partition.send(&connection, batch(7, 2)), Err(Close));
+    assert_eq!(partition.send(&mut connection, batch(7, 2)), HELD_BACK);
 }
 
 #[test]
 fn a_write_expires_producers_every_ten_minutes() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
     partition.producers.set_expiration(Duration::from_secs(1)).unwrap();
     for (ms, offsets) in [(0, 0..2), (599_999, 0..2), (600_000, 2..4), (1_199_999, 2..4)] {
         partition.now = TODAY.saturating_add(ms);
-        assert_eq!(partition.send(&connection, batch(7, 0)), Ok(offsets), "after {ms} ms");
+        assert_eq!(partition.send(&mut connection, batch(7, 0)), Ok(offsets), "after {ms} ms");
     }
 }
 
 #[test]
 fn writes_expire_producers_also_after_the_clock_has_gone_back() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
+    let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
     partition.producers.set_expiration(Duration::from_secs(1)).unwrap();
     assert_eq!(partition.producers.expire(TODAY.saturating_add(DAY_MS)), 0);
-    assert_eq!(partition.send(&connection, batch(7, 0)), Ok(0..2));
+    assert_eq!(partition.send(&mut connection, batch(7, 0)), Ok(0..2));
     partition.now = TODAY.saturating_add(600_000);
-    assert_eq!(partition.send(&connection, batch(7, 0)), Ok(2..4));
+    assert_eq!(partition.send(&mut connection, batch(7, 0)), Ok(2..4));
 }
 
 #[test]
 fn the_host_expires_producers_except_during_a_write() {
-    let (mut partition, connection) = (Partition::new(), ProducerConnection::new());
-    partition.send(&connection, batch(7, 0)).unwrap();
+    let (mut partition, mut connection) = (Partition::new(), ProducerConnection::new());
+    partition.send(&mut connection, batch(7, 0)).unwrap();
     assert_eq!(partition.producers.expire(TODAY.saturating_add(DAY_MS - 1)), 0);
-    let write = partition.permit(&connection, batch(8, 0));
+    let write = partition.permit(&mut connection, batch(8, 0));
     assert_eq!(partition.producers.expire(TODAY.saturating_add(DAY_MS)), 0);
     assert_eq!(partition.finish(write, Stored), Ok(2..4));
     assert_eq!(partition.producers.expire(TODAY.saturating_add(DAY_MS)), 2);
@@ -535,21 +453,15 @@ fn the_host_expires_producers_except_during_a_write() {
 
 #[test]
 fn settings_are_validated_and_outlast_a_load() {
-    let (mut partition, connection) = (Partition::unloaded(), ProducerConnection::new());
+    let (mut partition, mut connection) = (Partition::unloaded(), ProducerConnection::new());
     let replay = partition.producers.begin_load(0, TODAY).unwrap();
     partition.producers.set_producers_max(1).unwrap();
     partition.producers.set_producers_max(0).unwrap_err();
     partition.producers.set_expiration(Duration::ZERO).unwrap_err();
     partition.producers.finish_load(replay, 0).unwrap();
-    let sent = [7, 7, 8, 7].map(|it| partition.send(&connection, batch(it, 0)));
+    let sent = [7, 7, 8, 7].map(|it| partition.send(&mut connection, batch(it, 0)));
     assert_eq!(sent, [Ok(0..2), Ok(0..2), Ok(2..4), Ok(4..6)], "the second evicts the first");
     assert_eq!(partition.producers.expire(TODAY), 0);
-
-    // The limit applies to refusals too.
-    partition.fail(&connection, batch(9, 0), NotStored);
-    let write = partition.permit(&connection, batch(10, 0));
-    assert_eq!(partition.finish(write, NotStored), Err(Close));
-    assert_eq!(connection.check(batch(10, 2)).unwrap_err(), Close);
 }
 
 #[test]
@@ -566,7 +478,7 @@ fn no_cut_or_damaged_batch_is_written_or_causes_a_panic() {
         let is_intact =
             bytes.get(8..12) == intact.get(8..12) && bytes.get(16..) == intact.get(16..);
         let mut leader = Partition::new();
-        let is_stored = leader.send(&ProducerConnection::new(), bytes.clone()).is_ok();
+        let is_stored = leader.send(&mut ProducerConnection::new(), bytes.clone()).is_ok();
         assert_eq!(is_stored, is_intact && bytes[..8] == intact[..8]);
         assert!(leader.log.iter().all(|it| *it == intact));
 

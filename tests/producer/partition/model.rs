@@ -1,15 +1,13 @@
 //! Compares each decision with a plain model, for clients that keep five batches in flight to each
-//! of two partitions. The model knows no refusals: it accepts a batch only if the log has all before it.
+//! of two partitions. The model knows no notes: it accepts a batch only if the log has all before it.
 //! These clients retry each batch. `guide::holds` has those that give up or vanish.
 
-use super::{
-    NO_PRODUCER, Partition, Response, STORAGE_ERROR, TIMED_OUT, TOO_LARGE, batch, damaged,
-};
+use super::{NO_PRODUCER, Partition, batch, damaged};
 use crate::seed::cases;
 use kafka_coordination::producer::BatchRejection::{Close, Respond};
 use kafka_coordination::producer::{
-    BatchDecision, BatchRejection, BatchWrite, ClientBatch, PartitionProducers, ProducerConnection,
-    ProducerReplay, RecordBatch,
+    BatchDecision, BatchWrite, ClientBatch, PartitionProducers, ProducerConnection, ProducerReplay,
+    Receipt, RecordBatch,
 };
 use kafka_coordination::{ErrorCode, WriteOutcome};
 use proptest::prelude::*;
@@ -24,14 +22,10 @@ const IN_FLIGHT: i32 = 5;
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Damaged,
+    /// The host responds with an error of its own, and the client sends its records again.
     Dropped,
-    /// It is rejected as by a host of `judge`.
-    Rejected,
     /// The host does not have the partition, until the next call.
     Missing,
-    Offline,
-    /// The client sends its records again, as Java's does after a split.
-    TooLarge,
 }
 
 /// How a write ends.
@@ -42,7 +36,7 @@ enum Ending {
     /// Whether it has landed.
     Unknown(bool),
     Dropped(bool),
-    /// It is stored, and then truncated without a load. Its connection is closed.
+    /// It is stored, and then truncated without a load, before it is committed.
     Truncated,
 }
 
@@ -61,21 +55,20 @@ enum Operation {
     /// The host replaces a partition's value, and keeps its connections.
     Replace,
     Restart,
-    /// This many milliseconds pass. Nothing stays in flight for so long, so each client retries.
+    /// This many milliseconds pass.
     Wait(i64),
 }
 
 fn operation() -> impl Strategy<Value = Operation> {
     use Ending::{Dropped, NotStored, Truncated, Unknown};
-    use Fault::{Damaged, Missing, Offline, Rejected};
+    use Fault::{Damaged, Missing};
     use Operation::{BeginLoad, DropLoad, FinishLoad, Reconnect, Replace, Restart, Retry};
-    let faults = &[Damaged, Fault::Dropped, Rejected, Missing, Missing, Offline, Offline];
+    let faults = &[Damaged, Fault::Dropped, Fault::Dropped, Fault::Dropped, Missing, Missing];
     let failures =
         &[NotStored, Unknown(false), Unknown(true), Dropped(false), Dropped(true), Truncated];
     prop_oneof![
         24 => Just(Operation::Send(None)),
-        2 => select(faults).prop_map(|it| Operation::Send(Some(it))),
-        1 => Just(Operation::Send(Some(Fault::TooLarge))),
+        3 => select(faults).prop_map(|it| Operation::Send(Some(it))),
         4 => Just(Operation::Overtake),
         12 => Just(Operation::End(Ending::Stored)),
         4 => select(failures).prop_map(Operation::End),
@@ -86,37 +79,35 @@ fn operation() -> impl Strategy<Value = Operation> {
 }
 
 /// The number of a client's batch in a partition. Each has two records.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Sent {
     client: usize,
     partition: usize,
     number: i32,
+    receipt: Receipt,
+    /// Whether the host has passed a later batch first. It does that once, so that the partition still
+    /// recognises a retry.
+    is_overtaken: bool,
 }
 
 #[derive(Default)]
-#[allow(clippy::struct_excessive_bools, reason = "each is an independent fact of its history")]
 struct Client {
     connection: ProducerConnection,
     /// The batch that a busy partition has given back.
     waiting: Option<(Sent, ClientBatch)>,
     next: [i32; PARTITIONS],
     acknowledged: [BTreeSet<i32>; PARTITIONS],
-    /// Whether a batch has had a failure that no partition remembers.
-    must_close: bool,
-    is_refused_by: [bool; PARTITIONS],
-    /// Whether a partition that has refused one of its batches is replaced.
-    may_close: bool,
-    /// Whether a batch was too large or overtaken, so that a later one may be out of order.
-    may_leave_gap: bool,
-    /// Whether a batch has missed its partition.
-    has_missed: bool,
-    /// Whether the partition that has given the waiting batch back is not replaced.
-    is_awaited: bool,
+    has_damaged_batch: bool,
 }
 
 impl Client {
     fn oldest(&self, partition: usize) -> i32 {
         (0..i32::MAX).find(|it| !self.acknowledged[partition].contains(it)).unwrap()
+    }
+
+    fn acknowledge(&mut self, sent: Sent) {
+        self.acknowledged[sent.partition].insert(sent.number);
+        sent.receipt.confirm();
     }
 
     fn reconnect(&mut self) {
@@ -150,9 +141,9 @@ impl Log {
         }
     }
 
-    fn offsets_of(&self, sent: Sent) -> Option<core::ops::Range<i64>> {
+    fn offsets_of(&self, client: usize, number: i32) -> Option<core::ops::Range<i64>> {
         let mut batches = (0..).step_by(2).zip(&self.model);
-        batches.find(|(_, it)| **it == (sent.client, sent.number)).map(|(it, _)| it..it + 2)
+        batches.find(|(_, it)| **it == (client, number)).map(|(it, _)| it..it + 2)
     }
 
     fn begin_load(&mut self) {
@@ -178,6 +169,8 @@ impl Log {
 }
 
 struct World {
+    /// Without it, each batch has a new connection, which leaves Kafka's rules.
+    keeps_connections: bool,
     clients: [Client; PRODUCERS.len()],
     logs: [Log; PARTITIONS],
 }
@@ -200,24 +193,14 @@ impl World {
                 (0..PARTITIONS).for_each(|it| self.replace(it));
                 self.clients.iter_mut().for_each(Client::reconnect);
             }
-            Operation::Wait(ms) => self.wait(ms),
+            Operation::Wait(ms) => {
+                for Log { host, .. } in &mut self.logs {
+                    host.now = host.now.saturating_add(ms);
+                }
+            }
         }
         for log in &self.logs {
             assert_eq!(log.host.producers.needs_load(), !log.is_loaded && log.replay.is_none());
-        }
-    }
-
-    fn wait(&mut self, ms: i64) {
-        for partition in 0..PARTITIONS {
-            self.end_write(partition, Ending::Stored);
-            let host = &mut self.logs[partition].host;
-            host.now = host.now.saturating_add(ms);
-        }
-        for client in &mut self.clients {
-            if client.waiting.is_some() {
-                client.reconnect();
-            }
-            client.next = core::array::from_fn(|it| client.oldest(it));
         }
     }
 
@@ -227,24 +210,17 @@ impl World {
         log.host.producers = PartitionProducers::new(2);
         log.replay = None;
         log.is_loaded = false;
-        for client in &mut self.clients {
-            client.may_close |= client.is_refused_by[partition];
-            client.is_awaited = false;
-        }
     }
 
     fn overtake(&mut self, index: usize) {
-        let client = &mut self.clients[index];
-        // Behind a batch that is too large or has missed its partition, a change of the order looks
-        // like the client's retry. The docs of `Busy` forbid that change, and name this limit.
-        let is_protected = client.is_awaited && !client.may_leave_gap && !client.has_missed;
-        let waiting = client
-            .waiting
-            .take_if(|(sent, _)| is_protected && self.logs[sent.partition].write.is_none());
+        let waiting = self.clients[index].waiting.take_if(|(sent, _)| {
+            self.keeps_connections
+                && !sent.is_overtaken
+                && self.logs[sent.partition].write.is_none()
+        });
         if let Some((sent, batch)) = waiting {
-            client.may_leave_gap = true;
             self.send(index, sent.partition, None);
-            self.clients[index].waiting = Some((sent, batch));
+            self.clients[index].waiting = Some((Sent { is_overtaken: true, ..sent }, batch));
         }
     }
 
@@ -253,100 +229,65 @@ impl World {
         if let Some((sent, batch)) = client.waiting.take() {
             return self.decide(sent, batch);
         }
-        let sent = Sent { client: index, partition, number: client.next[partition] };
-        if sent.number >= client.oldest(partition) + IN_FLIGHT {
+        let number = client.next[partition];
+        if number >= client.oldest(partition) + IN_FLIGHT {
             return;
         }
         client.next[partition] += 1;
-        let bytes = batch(PRODUCERS[index], 2 * sent.number);
-        let has_producer = PRODUCERS[index] != NO_PRODUCER;
+        if !self.keeps_connections {
+            (client.connection, client.has_damaged_batch) = (ProducerConnection::new(), false);
+        }
+        let bytes = batch(PRODUCERS[index], 2 * number);
+        let mut check =
+            |bytes| client.connection.check("orders", partition.try_into().unwrap(), bytes);
         if matches!(fault, Some(Fault::Damaged)) {
-            let rejection = client.connection.check(damaged(bytes)).unwrap_err();
-            assert_eq!(rejection, Respond(ErrorCode::CorruptMessage));
-            client.must_close = has_producer;
+            assert_eq!(check(damaged(bytes)).unwrap_err(), Respond(ErrorCode::CorruptMessage));
+            client.has_damaged_batch = true;
             return;
         }
-        let batch = match client.connection.check(bytes) {
-            Ok(batch) => batch,
-            Err(rejection) => return self.on_rejection(sent, rejection),
-        };
-        assert!(!client.must_close);
-        let now = self.logs[partition].host.now;
+        let checked = check(bytes);
+        let is_closed = client.has_damaged_batch && PRODUCERS[index] != NO_PRODUCER;
+        assert_eq!(checked.as_ref().err(), is_closed.then_some(&Close));
+        // The host ignores `Close`, which must lose nothing.
+        let Ok(mut batch) = checked else { return };
         match fault {
-            None | Some(Fault::Damaged) => self.decide(sent, batch),
-            Some(Fault::Dropped) => client.must_close = has_producer,
-            Some(Fault::Missing) => {
-                let code = ErrorCode::UnknownTopicOrPartition;
-                assert_eq!(PartitionProducers::refuse_missing(batch, code), Respond(code));
-                client.has_missed = true;
-                self.replace(partition);
-            }
-            Some(Fault::Rejected) => {
-                let code = ErrorCode::UnknownTopicOrPartition;
-                assert_eq!(batch.reject(code), if has_producer { Close } else { Respond(code) });
-                client.must_close = has_producer;
-            }
-            Some(Fault::TooLarge) => {
-                client.may_leave_gap = true;
-                client.is_refused_by[partition] = true;
-                let rejection = self.logs[partition].host.producers.refuse(batch, TOO_LARGE, now);
-                if rejection != Respond(TOO_LARGE) {
-                    self.on_rejection(sent, rejection);
-                }
-            }
-            Some(Fault::Offline) => {
-                let producers = &mut self.logs[partition].host.producers;
-                let rejection = producers.refuse(batch, ErrorCode::NotLeaderOrFollower, now);
-                self.on_rejection(sent, rejection);
+            Some(Fault::Dropped) => {}
+            Some(Fault::Missing) => self.replace(partition),
+            None | Some(Fault::Damaged) => {
+                let receipt = batch.take_receipt();
+                self.decide(
+                    Sent { client: index, partition, number, receipt, is_overtaken: false },
+                    batch,
+                );
             }
         }
     }
 
     fn decide(&mut self, sent: Sent, batch: ClientBatch) {
-        let log = &mut self.logs[sent.partition];
+        let (log, client) = (&mut self.logs[sent.partition], &mut self.clients[sent.client]);
         let decision = log.host.producers.begin_write(batch, log.host.end(), log.host.now);
         log.is_loaded &= !core::mem::take(&mut log.is_truncated);
         assert_eq!(matches!(decision, Ok(BatchDecision::Busy(_))), log.write.is_some());
         let is_plain = PRODUCERS[sent.client] == NO_PRODUCER;
-        let original = log.offsets_of(sent).filter(|_| !is_plain);
-        let is_next = sent.number == 0
-            || is_plain
-            || log.offsets_of(Sent { number: sent.number - 1, ..sent }).is_some();
+        let original = log.offsets_of(sent.client, sent.number).filter(|_| !is_plain);
+        let is_next =
+            sent.number == 0 || is_plain || log.offsets_of(sent.client, sent.number - 1).is_some();
         match decision {
-            Ok(BatchDecision::Busy(batch)) => {
-                self.clients[sent.client].waiting = Some((sent, batch));
-                self.clients[sent.client].is_awaited = true;
-            }
+            Ok(BatchDecision::Busy(batch)) => client.waiting = Some((sent, batch)),
             Ok(BatchDecision::Duplicate(offsets)) => {
                 assert!(log.is_loaded);
                 assert_eq!(Some(offsets), original);
-                self.clients[sent.client].acknowledged[sent.partition].insert(sent.number);
+                client.acknowledge(sent);
             }
             Ok(BatchDecision::Write(write)) => {
-                assert!(log.is_loaded && is_next && original.is_none(), "{sent:?}");
+                assert!(is_next, "a batch overtakes: {sent:?}");
+                assert!(log.is_loaded && original.is_none(), "{sent:?}");
                 assert_eq!(write.offsets(), log.host.end()..log.host.end() + 2);
                 log.write = Some((sent, write));
             }
-            Err(rejection) => {
-                assert!(rejection == Close || !log.is_loaded || !is_next, "{sent:?}");
-                self.on_rejection(sent, rejection);
-            }
-        }
-    }
-
-    /// The host ignores `Close`, which must lose nothing.
-    fn on_rejection(&mut self, sent: Sent, rejection: BatchRejection) {
-        let client = &mut self.clients[sent.client];
-        match rejection {
-            Respond(code) => {
-                let is_gap = client.may_leave_gap && code == ErrorCode::OutOfOrderSequenceNumber;
-                assert!(code.is_retriable() || is_gap, "{sent:?}: {code}");
-                client.is_refused_by[sent.partition] = true;
-            }
-            Close => {
-                assert!(PRODUCERS[sent.client] != NO_PRODUCER);
-                assert!(client.must_close || client.may_close, "{sent:?}");
-                client.must_close = true;
+            Err(code) => {
+                assert!(!log.is_loaded || !is_next, "{sent:?}: {code}");
+                assert!(code.is_retriable() || !self.keeps_connections, "{sent:?}: {code}");
             }
         }
     }
@@ -354,8 +295,7 @@ impl World {
     fn end_write(&mut self, partition: usize, ending: Ending) {
         let log = &mut self.logs[partition];
         let Some((sent, write)) = log.write.take() else { return };
-        let client = &mut self.clients[sent.client];
-        let stored: Response = Ok(write.offsets());
+        let stored = Ok(write.offsets());
         if matches!(ending, Ending::Stored | Ending::Unknown(true) | Ending::Dropped(true)) {
             log.host.log.push(write.bytes().to_vec());
             log.model.push((sent.client, sent.number));
@@ -364,20 +304,22 @@ impl World {
         match ending {
             Ending::Stored => {
                 assert_eq!(finish(WriteOutcome::Stored), stored);
-                client.acknowledged[partition].insert(sent.number);
-                return;
+                return self.clients[sent.client].acknowledge(sent);
             }
             Ending::Truncated => {
                 assert_eq!(finish(WriteOutcome::Stored), stored);
                 log.is_truncated = true;
-                return client.reconnect();
+                return;
             }
-            Ending::NotStored => assert_eq!(finish(WriteOutcome::NotStored), STORAGE_ERROR),
-            Ending::Unknown(_) => assert_eq!(finish(WriteOutcome::Unknown), TIMED_OUT),
+            Ending::NotStored => {
+                assert_eq!(finish(WriteOutcome::NotStored), Err(ErrorCode::KafkaStorageError))
+            }
+            Ending::Unknown(_) => {
+                assert_eq!(finish(WriteOutcome::Unknown), Err(ErrorCode::RequestTimedOut))
+            }
             Ending::Dropped(_) => drop(finish),
         }
         log.is_loaded = matches!(ending, Ending::NotStored);
-        client.is_refused_by[partition] = true;
     }
 
     /// Without faults, a client gets all its batches stored, and each is in the log once.
@@ -402,19 +344,37 @@ impl World {
     }
 }
 
+/// Each operation has the indexes of a client and of a partition.
+fn steps() -> impl Strategy<Value = Vec<(Operation, usize, usize)>> {
+    prop::collection::vec((operation(), 0..PRODUCERS.len(), 0..PARTITIONS), 0..200)
+}
+
+fn run(steps: Vec<(Operation, usize, usize)>, keeps_connections: bool) {
+    let mut world =
+        World { keeps_connections, clients: Default::default(), logs: [Log::new(), Log::new()] };
+    for (operation, client, partition) in steps {
+        world.apply(operation, client, partition);
+    }
+    for client in 0..PRODUCERS.len() {
+        (0..PARTITIONS).for_each(|partition| world.drain(client, partition));
+    }
+}
+
 proptest! {
     #![proptest_config(cases(1_000))]
 
     #[test]
-    fn each_decision_is_the_models_and_no_batch_is_lost_or_repeated(
-        steps in prop::collection::vec((operation(), 0..PRODUCERS.len(), 0..PARTITIONS), 0..200),
-    ) {
-        let mut world = World { clients: Default::default(), logs: [Log::new(), Log::new()] };
-        for (operation, client, partition) in steps {
-            world.apply(operation, client, partition);
-        }
-        for client in 0..PRODUCERS.len() {
-            (0..PARTITIONS).for_each(|partition| world.drain(client, partition));
-        }
+    fn each_decision_is_the_models_and_no_batch_is_lost_or_repeated(steps in steps()) {
+        run(steps, true);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 1_000, max_shrink_iters: 0, ..cases(1) })]
+
+    #[test]
+    #[should_panic(expected = "a batch overtakes")]
+    fn with_a_new_connection_for_each_batch_one_overtakes(steps in steps()) {
+        run(steps, false);
     }
 }

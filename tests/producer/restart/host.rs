@@ -1,22 +1,20 @@
 //! A log in memory with one checkpoint, and a host of each level for it.
 
 use crate::host::TODAY;
+use crate::log::CLIENT;
 use core::mem;
 use kafka_coordination::producer::{
-    BatchDecision, BatchHeader, BatchRejection, EndMarker, ExpiryTime, FirstSequence, MarkerKind,
-    Origin, PartitionProducers, PartitionProducersError, ProducerConfig, ProducerConnection,
-    ProducerEntry, ProducerLoadError, ProducerStates, ProducerVerdict, RecordBatch,
-    TransactionVersion, Verify, encode_marker, encode_records,
+    BatchDecision, BatchHeader, BatchRejection, EndMarker, ExpiryTime, MarkerKind, Origin,
+    PartitionProducers, PartitionProducersError, ProducerConfig, ProducerConnection, ProducerEntry,
+    ProducerLoadError, ProducerStates, ProducerVerdict, RecordBatch, TransactionVersion, Verify,
+    encode_marker, encode_records,
 };
 use kafka_coordination::{ErrorCode, Timestamp, WriteOutcome};
 
 pub(super) const LEVELS: [Level; 2] = [Level::Partition, Level::Lower];
 
 pub(super) fn config() -> ProducerConfig {
-    ProducerConfig::default()
-        .with_expiry_time(ExpiryTime::Append)
-        .with_first_sequence(FirstSequence::Any)
-        .with_verification(Verify::Off)
+    ProducerConfig::default().with_expiry_time(ExpiryTime::Append).with_verification(Verify::Off)
 }
 
 pub(super) fn header_of(bytes: &[u8]) -> BatchHeader {
@@ -94,7 +92,7 @@ pub(super) enum Level {
 }
 
 enum State {
-    Partition(Box<PartitionProducers>, ProducerConnection),
+    Partition(Box<PartitionProducers>),
     Lower(Box<ProducerStates>),
 }
 
@@ -108,6 +106,7 @@ pub(super) struct Host {
     pub(super) file_error: Option<ProducerLoadError>,
     level: Level,
     state: State,
+    connection: ProducerConnection,
 }
 
 impl Host {
@@ -117,13 +116,19 @@ impl Host {
 
     pub(super) fn open(level: Level, disk: Disk, leader_epoch: i32, now: Timestamp) -> Self {
         let state = match level {
-            Level::Partition => {
-                State::Partition(PartitionProducers::new(1).into(), ProducerConnection::new())
-            }
+            Level::Partition => State::Partition(PartitionProducers::new(1).into()),
             Level::Lower => State::Lower(ProducerStates::new(config()).into()),
         };
-        let mut host =
-            Self { disk, leader_epoch, now, batches_read: 0, file_error: None, level, state };
+        let mut host = Self {
+            disk,
+            leader_epoch,
+            now,
+            batches_read: 0,
+            file_error: None,
+            level,
+            state,
+            connection: ProducerConnection::new(),
+        };
         host.load();
         host
     }
@@ -146,7 +151,7 @@ impl Host {
 
     pub(super) fn expire(&mut self) -> usize {
         match &mut self.state {
-            State::Partition(producers, _) => producers.expire(self.now),
+            State::Partition(producers) => producers.expire(self.now),
             State::Lower(states) => states.expire(self.now),
         }
     }
@@ -154,7 +159,7 @@ impl Host {
     pub(super) fn producers(&self) -> Vec<(i64, ProducerEntry)> {
         let copy = |(id, entry): (i64, &ProducerEntry)| (id, *entry);
         match &self.state {
-            State::Partition(producers, _) => producers.producers().unwrap().map(copy).collect(),
+            State::Partition(producers) => producers.producers().unwrap().map(copy).collect(),
             State::Lower(states) => states.producers().map(copy).collect(),
         }
     }
@@ -166,7 +171,7 @@ impl Host {
 
     pub(super) fn checkpoint(&mut self, committed: i64) -> Option<File> {
         match &mut self.state {
-            State::Partition(producers, _) => producers.checkpoint(committed),
+            State::Partition(producers) => producers.checkpoint(committed),
             State::Lower(states) => states.checkpoint(&self.disk.batches.last()?.0, committed),
         }
     }
@@ -178,7 +183,7 @@ impl Host {
     }
 
     pub(super) fn produce(&mut self, bytes: Vec<u8>) -> Reply {
-        self.write(bytes, Origin::Client, WriteOutcome::Stored, true)
+        self.write(bytes, CLIENT, WriteOutcome::Stored, true)
     }
 
     /// Stores one record for each sequence.
@@ -215,11 +220,13 @@ impl Host {
         let mut stored = sent.clone();
         stored[..8].copy_from_slice(&end.to_be_bytes());
         stored[12..16].copy_from_slice(&self.leader_epoch.to_be_bytes());
+        let client = (origin == CLIENT).then(|| self.connection.check("orders", 0, sent));
+        let client = client.transpose()?;
         match &mut self.state {
-            State::Partition(producers, connection) => {
+            State::Partition(producers) => {
                 producers.set_leader_epoch(self.leader_epoch);
-                let write = if origin == Origin::Client {
-                    match producers.begin_write(connection.check(sent)?, end, now)? {
+                let write = if let Some(client) = client {
+                    match producers.begin_write(client, end, now)? {
                         BatchDecision::Write(write) => write,
                         BatchDecision::Duplicate(it) => return Ok(Reply::Duplicate(it.start)),
                         BatchDecision::Busy(batch) => panic!("{batch:?}"),
@@ -234,21 +241,24 @@ impl Host {
             }
             State::Lower(states) => {
                 let batch = RecordBatch::read(&stored).unwrap().producer_batch().unwrap();
-                if origin == Origin::Client {
-                    states.check_order(&batch, now)?;
-                }
+                let origin = client.as_ref().map_or(origin, |it| Origin::Client(it.attempt()));
+                let confirm = || client.into_iter().for_each(|mut it| it.take_receipt().confirm());
                 let version = TransactionVersion::V1;
                 let mut append = states.begin(origin).with_transaction_version(version);
-                if let ProducerVerdict::Duplicate(it) = states.push(&mut append, &batch)? {
+                if let ProducerVerdict::Duplicate(it) =
+                    states.push(&mut append, &batch).map_err(|it| it.code())?
+                {
+                    confirm();
                     return Ok(Reply::Duplicate(it.first_offset()));
                 }
                 if lands {
                     self.disk.push(stored);
                 }
                 if outcome != WriteOutcome::Stored {
-                    return Err(states.refuse(&batch, ErrorCode::RequestTimedOut, now).into());
+                    return Err(ErrorCode::RequestTimedOut.into());
                 }
                 states.commit(append, now).unwrap();
+                confirm();
                 while states.next_completed().is_some() {
                     states.confirm_completed();
                 }
@@ -270,7 +280,7 @@ impl Host {
     fn load_from(&mut self, checkpoint: Option<&[u8]>) -> Result<(), ProducerLoadError> {
         let Self { disk, now, batches_read, .. } = self;
         match &mut self.state {
-            State::Partition(producers, _) => {
+            State::Partition(producers) => {
                 let mut load = || {
                     let mut replay = producers.begin_load(disk.start, *now)?;
                     replay.allow_gaps_below(disk.compacted);

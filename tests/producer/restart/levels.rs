@@ -5,17 +5,15 @@ use super::host::{Level, batch, config, header};
 use super::saved;
 use crate::events::host_mistakes;
 use crate::host::TODAY;
-use crate::log::{AppendOutcome, Log, data_batch, marker, transactional, with_timestamp};
+use crate::log::{AppendOutcome, CLIENT, Log, data_batch, marker, transactional, with_timestamp};
+use kafka_coordination::WriteOutcome;
 use kafka_coordination::producer::ProducerAppendError::{NotReplayed, Offsets};
 use kafka_coordination::producer::ProducerLoadError::NotInLog;
 use kafka_coordination::producer::{
-    BatchDecision, BatchHeader, BatchRejection, EpochBump, MarkerKind, Origin, PartitionProducers,
-    ProducerBatch, ProducerConnection, ProducerStates, ProducerVerdict, Snapshot, SnapshotEntry,
+    BatchDecision, BatchHeader, EpochBump, MarkerKind, Origin, PartitionProducers, ProducerBatch,
+    ProducerConnection, ProducerStates, ProducerVerdict, Snapshot, SnapshotEntry,
     TransactionVersion,
 };
-use kafka_coordination::{ErrorCode, WriteOutcome};
-
-const FULL: ErrorCode = ErrorCode::KafkaStorageError;
 
 /// One record of a producer.
 fn record(producer_id: i64, sequence: i32, offset: i64) -> ProducerBatch {
@@ -61,13 +59,13 @@ fn no_order_of_calls_finishes_a_load_that_has_not_met_the_last_batch() {
 
 #[test]
 fn a_checkpoint_has_only_finished_writes_of_a_loaded_partition() {
-    let (mut producers, connection) = (PartitionProducers::new(1), ProducerConnection::new());
+    let (mut producers, mut connection) = (PartitionProducers::new(1), ProducerConnection::new());
     let replay = producers.begin_load(0, TODAY).unwrap();
     producers.finish_load(replay, 0).unwrap();
     let outcomes = [WriteOutcome::Stored, WriteOutcome::NotStored, WriteOutcome::Unknown];
     let offsets = outcomes.map(|outcome| {
         let end = i32::from(outcome != WriteOutcome::Stored);
-        let batch = connection.check(batch(7, end)).unwrap();
+        let batch = connection.check("orders", 0, batch(7, end)).unwrap();
         let Ok(BatchDecision::Write(write)) = producers.begin_write(batch, end.into(), TODAY)
         else {
             panic!("no write")
@@ -84,14 +82,14 @@ fn a_rebuilt_state_takes_no_append_before_its_replay_has_ended() {
     let mut states = ProducerStates::new(config());
     assert_eq!(states.rebuild(None, 0..2, |_| None, TODAY), Ok(0));
     for from in 0..2 {
-        for origin in [Origin::Client, Origin::Coordinator, Origin::Replication] {
+        for origin in [CLIENT, Origin::Coordinator, Origin::Replication] {
             let pushed = states.append(origin).push(&record(7, 0, 2));
             assert_eq!(pushed, Err(NotReplayed { from, until: 2 }));
         }
         assert_eq!(states.checkpoint(&stored_header(7, 1, 1), 2), None);
         states.replay(&record(7, from.try_into().unwrap(), from), TODAY).unwrap();
     }
-    let retry = states.append(Origin::Client).push(&record(7, 0, 2));
+    let retry = states.append(CLIENT).push(&record(7, 0, 2));
     assert!(matches!(retry, Ok(ProducerVerdict::Duplicate(it)) if it.last_offset == 0));
 }
 
@@ -101,14 +99,14 @@ fn a_rebuilt_state_takes_no_batch_below_the_end_of_its_log() {
     let mut states = ProducerStates::new(config());
     assert_eq!(states.rebuild(None, 10..10, |_| None, TODAY), Ok(10));
     for offset in [0, 9] {
-        let pushed = states.append(Origin::Client).push(&record(7, 0, offset));
+        let pushed = states.append(CLIENT).push(&record(7, 0, offset));
         assert_eq!(pushed, Err(Offsets { base_offset: offset, last_offset: offset }));
     }
-    assert_eq!(states.append(Origin::Client).push(&record(7, 0, 10)), Ok(ProducerVerdict::New));
+    assert_eq!(states.append(CLIENT).push(&record(7, 0, 10)), Ok(ProducerVerdict::New));
 }
 
 #[test]
-fn a_rebuild_keeps_refusals_and_verifications_and_repeats_no_guard() {
+fn a_rebuild_keeps_verifications_and_repeats_no_guard() {
     let disk = saved(Level::Lower).disk;
     let checkpoint = &*disk.file.as_ref().unwrap().1;
     for checkpoint in [None, Some(checkpoint)] {
@@ -117,9 +115,7 @@ fn a_rebuild_keeps_refusals_and_verifications_and_repeats_no_guard() {
             states.start_verification(producer_id, 0, 0, EpochBump::Supported, TODAY).unwrap()
         };
         let guard = verify(&mut states, 1);
-        _ = states.refuse(&record(8, 0, 10), FULL, TODAY);
         assert_eq!(states.rebuild(checkpoint, 10..10, |_| None, TODAY), Ok(10));
-        assert_eq!(states.check_order(&record(8, 1, 10), TODAY).unwrap_err().code(), FULL);
         assert_ne!(verify(&mut states, 2), guard);
         assert_eq!(verify(&mut states, 1), guard);
     }
@@ -157,28 +153,6 @@ fn a_header_that_is_not_the_last_gives_no_checkpoint_and_a_warning() {
     });
     let call = String::from("ProducerStates::checkpoint");
     assert_eq!(results, [(false, vec![call]), (false, vec![]), (true, vec![])]);
-}
-
-#[test]
-fn a_refusal_beyond_the_limit_closes_the_connection() {
-    let mut states = ProducerStates::new(config().with_producers_max(1).unwrap());
-    let rejections: [BatchRejection; 2] =
-        [7, 8].map(|id| states.refuse(&record(id, 0, 0), FULL, TODAY).into());
-    assert_eq!(rejections, [BatchRejection::Respond(FULL), BatchRejection::Close]);
-}
-
-#[test]
-fn a_push_without_a_check_of_the_order_is_held_back_until_an_expiration() {
-    for is_known in [false, true] {
-        let mut log = Log::new(config());
-        if is_known {
-            log.replicate(&[record(7, 0, 0)]);
-        }
-        _ = log.states.refuse(&record(7, 1, 1), FULL, TODAY);
-        assert_eq!(log.append_from_client(&record(7, 2, 1)), AppendOutcome::Rejected(FULL));
-        log.expire(TODAY.as_millis() + 300_000);
-        assert_ne!(log.append_from_client(&record(7, 2, 1)), AppendOutcome::Rejected(FULL));
-    }
 }
 
 /// Producer 1 has six batches, 2 has three in an open transaction, whose timestamps go back, and 3
@@ -238,6 +212,6 @@ fn a_snapshot_neither_replaces_the_replay_nor_passes_the_end_of_a_rebuilt_log() 
     let entries: [SnapshotEntry; 0] = [];
     assert_eq!(states.load_snapshot(11, entries, TODAY), Err(NotInLog { last_offset: 10 }));
     assert_eq!(states.load_snapshot(5, entries, TODAY), Ok(0));
-    let pushed = states.append(Origin::Client).push(&record(7, 0, 10));
+    let pushed = states.append(CLIENT).push(&record(7, 0, 10));
     assert_eq!(pushed, Err(NotReplayed { from: 5, until: 10 }));
 }

@@ -6,6 +6,7 @@ mod levels;
 mod random;
 
 use crate::host::{TODAY, YEARS_AGO};
+use crate::log::CLIENT;
 use host::{Host, LEVELS, Level, Reply, abort_marker, batch, encode, header};
 use kafka_coordination::producer::ProducerLoadError::{Corrupt, NotInLog};
 use kafka_coordination::producer::{BatchHeader, BatchRejection, Origin};
@@ -13,6 +14,7 @@ use kafka_coordination::{ErrorCode, WriteOutcome};
 
 const HOUR_MS: i64 = 3_600_000;
 const TIMED_OUT: Reply = Reply::Rejected(BatchRejection::Respond(ErrorCode::RequestTimedOut));
+const HELD: Reply = Reply::Rejected(BatchRejection::Respond(ErrorCode::NotEnoughReplicas));
 
 /// A log with the sequences 0 to 9 of producer 7, and its checkpoint.
 fn saved(level: Level) -> Host {
@@ -42,7 +44,7 @@ fn a_load_reads_only_the_last_batch_of_the_checkpoint_and_what_follows_it() {
         host.fill(7, 1_000..1_050);
         host.restart();
         assert_eq!(host.batches_read, 51);
-        let reply = host.write(batch(7, 1_050), Origin::Client, WriteOutcome::Unknown, true);
+        let reply = host.write(batch(7, 1_050), CLIENT, WriteOutcome::Unknown, true);
         assert_eq!((reply, host.batches_read), (TIMED_OUT, 52));
         host.truncate(1_010);
         assert_eq!(host.batches_read, 11);
@@ -292,13 +294,10 @@ fn a_producer_has_an_hour_after_a_long_outage() {
 fn the_batch_behind_an_unknown_outcome_is_held_back_through_the_load() {
     for level in LEVELS {
         let mut host = saved(level);
-        assert_eq!(
-            host.write(batch(8, 0), Origin::Client, WriteOutcome::Unknown, false),
-            TIMED_OUT
-        );
-        assert_eq!(host.produce(batch(8, 1)), TIMED_OUT);
+        assert_eq!(host.write(batch(8, 0), CLIENT, WriteOutcome::Unknown, false), TIMED_OUT);
+        assert_eq!(host.produce(batch(8, 1)), HELD);
         host.fill(8, 0..2);
-        assert_eq!(host.write(batch(8, 2), Origin::Client, WriteOutcome::Unknown, true), TIMED_OUT);
+        assert_eq!(host.write(batch(8, 2), CLIENT, WriteOutcome::Unknown, true), TIMED_OUT);
         assert_eq!(host.produce(batch(8, 2)), Reply::Duplicate(12));
         host.fill(8, [3]);
     }

@@ -3,6 +3,7 @@
 
 use super::host::{File, Host, LEVELS, Level, Reply, abort_marker, encode, header};
 use crate::host::TODAY;
+use crate::log::CLIENT;
 use crate::seed::exact_seeds;
 use kafka_coordination::producer::{BatchHeader, MAX_SEQUENCE, Origin, increment};
 use kafka_coordination::{SeededRandom, WriteOutcome};
@@ -93,8 +94,7 @@ impl Run<'_> {
     /// After a truncation, a producer sends the same bytes again.
     fn next_batch(&mut self) -> (Vec<u8>, Origin) {
         let id = self.random.random_range(-1..PRODUCERS);
-        let origin =
-            if self.random.random_ratio(1, 5) { Origin::Replication } else { Origin::Client };
+        let origin = if self.random.random_ratio(1, 5) { Origin::Replication } else { CLIENT };
         if id < 0 {
             return (encode(BatchHeader::new(TODAY), 1), origin);
         }
@@ -116,7 +116,12 @@ impl Run<'_> {
 
     fn write(&mut self, outcome: WriteOutcome, lands: bool) -> Result<(), String> {
         let ((bytes, origin), end) = (self.next_batch(), self.host.disk.end);
-        let reply = self.host.write(bytes, origin, outcome, lands);
+        let mut reply = self.host.write(bytes.clone(), origin, outcome, lands);
+        // A failed batch can reach the log by replication. The next one then costs a retry if the log
+        // has forgotten their producer.
+        if reply == super::HELD {
+            reply = self.host.write(bytes, origin, outcome, lands);
+        }
         if self.host.disk.end > end {
             self.history.extend(self.host.disk.batches.last().map(|it| it.0));
         } else if matches!(reply, Reply::Duplicate(_)) || (lands && self.is_exact()) {

@@ -239,7 +239,7 @@ fn run_workload(seed: u64) -> (Reached, FaultyStore) {
 }
 
 /// Six producers fill the small queue of one broker, from before their topic exists. Some give batches
-/// up. The broker keeps what it remembers of them, also while its store fails.
+/// up. The broker keeps its connections, also while its store fails.
 fn run_overload(seed: u64) -> Reached {
     let dice = &Dice::new(seed);
     let mut ledger = Ledger::new(START_MS);

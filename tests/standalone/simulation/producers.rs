@@ -9,6 +9,7 @@ use crate::host::{START_MS, decode};
 use crate::idempotent_producer::{Attempt, IdempotentProducer, Library};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::producer::Compression;
+use kafka_coordination::wire::kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_coordination::wire::kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -19,6 +20,12 @@ const BROKER: i32 = 1;
 
 pub(super) fn partition_id(index: usize) -> i32 {
     index.try_into().unwrap()
+}
+
+/// Whether the batch has failed only because an earlier one has. Its error is that of a full queue.
+fn is_held_back(response: &PartitionProduceResponse) -> bool {
+    let message = response.error_message.as_deref();
+    message.is_some_and(|it| it.ends_with("after a batch that is not stored"))
 }
 
 /// When a batch is given up.
@@ -37,7 +44,7 @@ pub(super) struct Pipelined {
     /// `None` until it has its id.
     producer: Option<Producer>,
     pub(super) model: IdempotentProducer,
-    /// The errors that had later requests behind them.
+    /// The errors that had later requests behind them, apart from those of batches that were held back.
     pub(super) errors: BTreeSet<i16>,
 }
 
@@ -159,7 +166,7 @@ impl Pipelined {
                 for (offset, record) in (data.base_offset..).zip(self.records(&attempt)) {
                     client.ledger().located((topic, data.index), offset, &record);
                 }
-            } else if has_later {
+            } else if has_later && !is_held_back(data) {
                 self.errors.insert(data.error_code);
             }
         }

@@ -1,17 +1,15 @@
-//! What a connection remembers of the batches that were refused on it.
+//! Which batches a connection holds back, after each kind of failure.
 
 use super::OK;
 use super::data_host::{DataHost, NOW, batch, batch_with, idempotent, request, results};
 use super::host::log;
 use super::produce::next_append;
 use kafka_coordination::ErrorCode::{
-    self, CorruptMessage, InvalidProducerEpoch, MessageTooLarge, NotEnoughReplicas,
-    NotLeaderOrFollower, OutOfOrderSequenceNumber, RequestTimedOut, UnknownTopicId,
-    UnknownTopicOrPartition,
+    self, InvalidProducerEpoch, MessageTooLarge, NotEnoughReplicas, NotLeaderOrFollower,
+    OutOfOrderSequenceNumber, RequestTimedOut, UnknownTopicId, UnknownTopicOrPartition,
 };
-use kafka_coordination::broker::PartitionLog;
 use kafka_coordination::metadata::{ImageDelta, MetadataImage as _};
-use kafka_coordination::producer::{ProducerConfig, RecordBatch};
+use kafka_coordination::producer::RecordBatch;
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::wire::dispatch::{ProduceExchange, ProduceOrder, ProduceOutcome};
 use kafka_coordination::{TopicId, TopicPartition};
@@ -62,13 +60,6 @@ impl Connection {
         results(self.send(request([("orders", 0, records)])))[0]
     }
 
-    /// Sends a batch of `orders-0` with a wrong checksum.
-    fn produce_corrupt(&mut self, sequence: i32) -> ErrorCode {
-        let mut corrupt = batch_with(idempotent(ProducerKey::new(7, 0), sequence), 1).to_vec();
-        *corrupt.last_mut().unwrap() ^= 1;
-        results(self.send(request([("orders", 0, corrupt.into())])))[0].0
-    }
-
     fn produce_by_id(&mut self, id: TopicId, sequence: i32) -> ErrorCode {
         let mut request = write("", 7, sequence);
         request.topic_data[0].topic_id = id.into();
@@ -102,7 +93,7 @@ fn no_batch_overtakes_one_that_came_before_its_topic() {
     connection.host.coordinators.image.apply(&delta).unwrap();
     connection.host.logs.insert(TopicPartition::new("new", 0), log("new", 0));
 
-    assert_eq!(connection.produce("new", 1), UnknownTopicOrPartition);
+    assert_eq!(connection.produce("new", 1), NotEnoughReplicas);
     assert_eq!(connection.produce("orders", 1), OK, "another topic");
     assert_eq!(results(connection.send(write("new", 8, 1))), [(OK, 0)], "another producer");
     assert_eq!(
@@ -122,7 +113,7 @@ fn each_partition_of_a_request_has_its_own_order() {
         ("orders", 0, batch(1)),
         ("orders", 0, second()),
     ]);
-    let expected = [(UnknownTopicOrPartition, -1), (OK, 0), (NotLeaderOrFollower, -1)];
+    let expected = [(UnknownTopicOrPartition, -1), (OK, 0), (NotEnoughReplicas, -1)];
     assert_eq!(results(connection.send(mixed)), expected);
 }
 
@@ -149,21 +140,21 @@ fn a_connection_holds_back_nothing_for_a_batch_that_has_come_by_replication() {
     connection.refuse_without_log(0);
     let first = batch_with(idempotent(ProducerKey::new(7, 0), 0), 1);
     connection.host.orders(0).replay(&RecordBatch::read(&first).unwrap(), NOW).unwrap();
-    assert_eq!([2, 1].map(|it| connection.produce("orders", it)), [OutOfOrderSequenceNumber, OK]);
+    assert_eq!([1, 3].map(|it| connection.produce("orders", it)), [OK, OutOfOrderSequenceNumber]);
 }
 
 #[test]
 fn no_batch_overtakes_one_that_its_connection_has_held_back() {
     let mut connection = Connection::new();
     connection.refuse_without_log(0);
-    assert_eq!(connection.produce("orders", 1), NotLeaderOrFollower);
+    assert_eq!(connection.produce("orders", 1), NotEnoughReplicas);
     let first = batch_with(idempotent(ProducerKey::new(7, 0), 0), 1);
     connection.host.orders(0).replay(&RecordBatch::read(&first).unwrap(), NOW).unwrap();
-    assert_eq!([2, 1, 2].map(|it| connection.produce("orders", it)), [NotLeaderOrFollower, OK, OK]);
+    assert_eq!([2, 1, 2].map(|it| connection.produce("orders", it)), [NotEnoughReplicas, OK, OK]);
 }
 
 #[test]
-fn a_connection_forgets_a_refusal_once_the_batch_is_appended() {
+fn a_note_ends_with_a_commit_that_comes_after_the_end_of_its_request() {
     let mut connection = Connection::new();
     connection.refuse_without_log(0);
     connection.host.commits = false;
@@ -188,52 +179,40 @@ fn a_connection_remembers_a_batch_whose_commit_has_timed_out() {
     assert_eq!(results(connection.end(exchange))[0].0, RequestTimedOut);
     *connection.host.orders(0) = log("orders", 0);
     connection.host.commits = true;
-    assert_eq!([1, 0, 1].map(|it| connection.produce("orders", it)), [RequestTimedOut, OK, OK]);
+    assert_eq!([1, 0, 1].map(|it| connection.produce("orders", it)), [NotEnoughReplicas, OK, OK]);
 }
 
 #[test]
-fn a_client_that_gives_up_a_refused_batch_gets_on_after_a_minute() {
-    for has_log in [false, true] {
+fn a_client_that_gives_up_a_refused_batch_gets_on_with_its_retries_and_not_by_waiting() {
+    for refuse in [Connection::refuse_as_follower, Connection::refuse_without_log] {
         let mut connection = Connection::new();
-        if has_log {
-            connection.refuse_as_follower(0);
-        } else {
-            connection.refuse_without_log(0);
-        }
-        for sequence in 1..=6 {
-            assert_eq!(connection.produce("orders", sequence), NotLeaderOrFollower);
-            connection.host.now = connection.host.now.saturating_add(10_000);
-        }
+        refuse(&mut connection, 0);
         // These may have been in flight with the refused batch, if the broker has hung.
-        for sequence in [7, 8] {
-            let outcome = connection.send(write("orders", 7, sequence));
-            assert!(matches!(outcome, ProduceOutcome::Close(_)));
+        for sequence in 1..5 {
+            connection.host.now = connection.host.now.saturating_add(3_600_000);
+            assert_eq!(connection.produce("orders", sequence), NotEnoughReplicas);
         }
         assert!(connection.host.stored.is_empty());
-        connection.order = ProduceOrder::default();
-        assert_eq!(connection.produce("orders", 7), OK);
+        assert_eq!([1, 2, 3, 4].map(|it| connection.produce("orders", it)), [OK; 4]);
     }
 }
 
 #[test]
-fn a_retry_ends_a_refusal_unless_the_refused_batch_has_come_before_it() {
+fn a_retry_is_stored_unless_the_refused_batch_has_come_before_it() {
     let mut connection = Connection::new();
     for _ in 0..3 {
         connection.refuse_as_follower(0);
-        assert_eq!([1, 2].map(|it| connection.produce("orders", it)), [NotLeaderOrFollower; 2]);
+        assert_eq!([1, 2].map(|it| connection.produce("orders", it)), [NotEnoughReplicas; 2]);
     }
     assert_eq!([1, 2].map(|it| connection.produce("orders", it)), [OK; 2]);
 }
 
-/// One of the two copies may be from a connection that the client has closed.
+/// This is why a host must not make a new value for each request.
 #[test]
-fn a_batch_that_comes_on_two_connections_is_no_retry() {
+fn a_new_connection_knows_of_no_failure() {
     let mut connection = Connection::new();
     connection.refuse_as_follower(0);
-    for _ in 0..2 {
-        connection.order = ProduceOrder::default();
-        assert_eq!(connection.produce("orders", 1), NotLeaderOrFollower);
-    }
+    connection.order = ProduceOrder::default();
     assert_eq!(connection.produce("orders", 1), OK);
 }
 
@@ -242,7 +221,7 @@ fn a_client_that_keeps_its_epoch_after_a_batch_that_is_too_large_loses_one_retry
     for (is_known, count, expected) in [
         (false, 1, [NotEnoughReplicas, OK]),
         (false, 2, [NotEnoughReplicas, OK]),
-        (true, 2, [OutOfOrderSequenceNumber; 2]),
+        (true, 2, [NotEnoughReplicas, OutOfOrderSequenceNumber]),
     ] {
         let mut connection = Connection::new();
         if is_known {
@@ -256,26 +235,18 @@ fn a_client_that_keeps_its_epoch_after_a_batch_that_is_too_large_loses_one_retry
     }
 }
 
-/// Java's client retries such a batch.
-#[test]
-fn no_batch_overtakes_a_first_one_that_was_corrupt() {
-    let mut connection = Connection::new();
-    assert_eq!(connection.produce_corrupt(0), CorruptMessage);
-    assert_eq!([1, 0, 1].map(|it| connection.produce("orders", it)), [NotEnoughReplicas, OK, OK]);
-}
-
 #[test]
 fn only_the_first_batch_of_a_new_epoch_passes_a_refused_one() {
     let mut connection = Connection::new();
     connection.refuse_without_log(0);
     let results = [1, 0, 1].map(|it| connection.produce_in_epoch(1, it));
-    assert_eq!(results, [(NotLeaderOrFollower, -1), (OK, 0), (OK, 1)]);
+    assert_eq!(results, [(NotEnoughReplicas, -1), (OK, 0), (OK, 1)]);
 }
 
 #[test]
 fn the_retry_of_a_stored_batch_gets_its_offset_behind_any_failure() {
     let failures: [fn(&mut Connection); 2] =
-        [|it| it.refuse_without_log(0), |it| assert_eq!(it.produce_corrupt(0), CorruptMessage)];
+        [|it| it.refuse_without_log(0), |it| it.refuse_as_follower(0)];
     for fail in failures {
         let mut connection = Connection::new();
         assert_eq!([0, 1].map(|it| connection.produce("orders", it)), [OK; 2]);
@@ -286,18 +257,32 @@ fn the_retry_of_a_stored_batch_gets_its_offset_behind_any_failure() {
 }
 
 #[test]
-fn a_batch_that_the_log_rejects_keeps_its_error_behind_a_failure() {
+fn a_stale_epoch_gets_its_error_behind_a_failure_and_a_gap_gets_it_at_the_retry() {
     let mut connection = Connection::new();
-    connection.refuse_without_log(0);
-    assert_eq!(connection.produce_corrupt(1), CorruptMessage);
-
     assert_eq!(connection.produce_in_epoch(1, 0), (OK, 0));
     connection.refuse_without_log(1);
     let errors = [2, 3].map(|it| connection.produce("orders", it));
     assert_eq!(errors, [InvalidProducerEpoch; 2]);
-    let errors =
-        [(1, 2), (1, 3), (2, 1)].map(|(epoch, it)| connection.produce_in_epoch(epoch, it).0);
-    assert_eq!(errors, [OutOfOrderSequenceNumber; 3]);
+    for (epoch, sequence) in [(1, 2), (1, 3), (2, 1)] {
+        let errors = [(); 2].map(|()| connection.produce_in_epoch(epoch, sequence).0);
+        assert_eq!(errors, [NotEnoughReplicas, OutOfOrderSequenceNumber]);
+    }
+}
+
+#[test]
+fn a_new_epoch_waits_for_a_request_that_has_not_ended() {
+    let mut connection = Connection { order: ProduceOrder::pipelined(2), ..Connection::new() };
+    assert_eq!(connection.produce("orders", 0), OK);
+    let mut earlier = connection.begin(write("orders", 7, 1));
+    let records = batch_with(idempotent(ProducerKey::new(7, 1), 0), 1);
+    let mut later = connection.begin(request([("orders", 0, records)]));
+    for exchange in [&mut later, &mut earlier] {
+        let (id, call) = next_append(exchange);
+        exchange.complete(id, connection.host.append(call));
+    }
+    let found = [earlier, later].map(|it| results(connection.end(it))[0]);
+    assert_eq!(found, [(OK, 1), (NotEnoughReplicas, -1)]);
+    assert_eq!(connection.produce_in_epoch(1, 0), (OK, 2));
 }
 
 #[test]
@@ -313,8 +298,8 @@ fn a_deleted_topic_delays_another_only_for_a_producer_that_is_unknown_and_not_at
     for (is_known, sequence, age_ms, expected) in [
         (true, 1, 0, OK),
         (false, 0, 0, OK),
-        (false, 1, 299_999, UnknownTopicId),
-        (false, 1, 300_000, OK),
+        (false, 1, 0, NotEnoughReplicas),
+        (false, 1, 86_400_000, NotEnoughReplicas),
     ] {
         let mut connection = Connection::new();
         let orders = connection.host.coordinators.image.topic_by_name("orders").unwrap().id();
@@ -336,10 +321,10 @@ fn no_batch_overtakes_one_that_came_before_its_topic_id_however_late_it_is_read(
     connection.host.coordinators.image.apply(&delta).unwrap();
     connection.host.logs.insert(TopicPartition::new("new", 0), log("new", 0));
     connection.host.now = NOW.saturating_add(600_000);
-    assert_eq!([1, 0, 1].map(|it| connection.produce_by_id(id, it)), [UnknownTopicId, OK, OK]);
+    assert_eq!([1, 0, 1].map(|it| connection.produce_by_id(id, it)), [NotEnoughReplicas, OK, OK]);
 
     connection.host.logs.insert(TopicPartition::new("new", 0), log("new", 0));
-    assert_eq!(connection.produce_by_id(id, 2), OK, "the refusal has ended");
+    assert_eq!(connection.produce_by_id(id, 2), OK, "the notes have ended");
 }
 
 #[test]
@@ -351,47 +336,24 @@ fn a_connection_remembers_an_unknown_outcome_that_a_new_log_cannot_know() {
     let mut append = call.validate(&<_>::default(), NOW, &mut |_, _| None);
     assert!(append.begin_write(log_before, NOW).is_some());
     exchange.complete(id, append.finish(log_before));
-    let [(code, _)] = results(connection.end(exchange))[..] else { panic!() };
+    assert_eq!(results(connection.end(exchange)), [(RequestTimedOut, -1)]);
     *connection.host.orders(0) = log("orders", 0);
-    assert_eq!([1, 0, 1].map(|it| connection.produce("orders", it)), [code, OK, OK]);
+    assert_eq!([1, 0, 1].map(|it| connection.produce("orders", it)), [NotEnoughReplicas, OK, OK]);
 }
 
 #[test]
-fn without_an_order_an_append_that_has_timed_out_closes_the_connection() {
-    let host = DataHost::new();
+fn no_batch_overtakes_an_append_that_has_timed_out() {
     for has_reply in [false, true] {
-        let mut exchange = host.begin(12, write("orders", 7, 0));
+        let mut connection = Connection::new();
+        let mut exchange = connection.begin(write("orders", 7, 0));
         let (id, _) = next_append(&mut exchange);
         if has_reply {
             exchange.complete(id, RequestTimedOut.into());
         }
-        assert!(matches!(host.outcome(exchange), ProduceOutcome::Close(_)));
+        assert_eq!(results(connection.end(exchange)), [(RequestTimedOut, -1)]);
+        let errors = [1, 0, 1].map(|it| connection.produce("orders", it));
+        assert_eq!(errors, [NotEnoughReplicas, OK, OK]);
     }
-}
-
-#[test]
-fn without_an_order_a_refusal_that_the_log_has_no_room_for_closes_the_connection() {
-    let mut host = DataHost::new();
-    let config = ProducerConfig::default().with_producers_max(1).unwrap();
-    *host.orders(0) = PartitionLog::new(TopicPartition::new("orders", 0), config);
-    assert_eq!(results(host.produce(12, write("orders", 7, 0))), [(NotLeaderOrFollower, -1)]);
-    assert!(matches!(host.produce(12, write("orders", 8, 0)), ProduceOutcome::Close(_)));
-}
-
-#[test]
-fn a_connection_with_too_many_refusals_stores_nothing_more() {
-    let mut connection = Connection::new();
-    let refuse = |connection: &mut Connection, producer_id| {
-        let refused = connection.send(write("unknown", producer_id, 0));
-        assert_eq!(results(refused), [(UnknownTopicOrPartition, -1)]);
-    };
-    (0..1_024).for_each(|it| refuse(&mut connection, it));
-    connection.host.now = NOW.saturating_add(300_000);
-    (2_000..3_024).for_each(|it| refuse(&mut connection, it));
-    assert_eq!(connection.produce("orders", 0), OK);
-    refuse(&mut connection, 0);
-    assert!(matches!(connection.send(write("orders", 7, 1)), ProduceOutcome::Close(_)));
-    assert_eq!(connection.host.stored.len(), 1);
 }
 
 #[test]

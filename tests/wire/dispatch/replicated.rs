@@ -43,6 +43,8 @@ struct Broker {
     image: ClusterImage,
     replication: Replication,
     log: PartitionLog,
+    /// The connection of [`produce`](Self::produce).
+    order: ProduceOrder,
 }
 
 fn topic_records(topic_id: TopicId) -> Vec<MetadataRecord<'static>> {
@@ -68,7 +70,8 @@ impl Broker {
         let mut replication = Replication::new(ReplicationConfig::default(), 1, 0, START).unwrap();
         replication.set_broker_epoch(1);
         let (loader, image) = (MetadataLoader::new(), ClusterImage::new());
-        let mut broker = Self { loader, image, replication, log: new_log() };
+        let mut broker =
+            Self { loader, image, replication, log: new_log(), order: ProduceOrder::default() };
         let endpoints = [("INSIDE", 1), ("CLIENTS", 9092)].map(|(name, port)| EndpointEntry {
             name: name.into(),
             host: "host".into(),
@@ -141,9 +144,13 @@ impl Broker {
 
     /// Appends a batch, and checks whether it waits for replication.
     fn produce(&mut self, request: ProduceRequest, must_wait: bool) -> (ProduceExchange, CallId) {
-        let (mut exchange, id, call) = self.begin(12, request);
+        let mut order = core::mem::take(&mut self.order);
+        let mut exchange = self.with_context(12, |it| order.begin(request, &it, NOW));
+        let (id, call) = next_append(&mut exchange);
         let (reply, waits) = self.append(call);
         exchange.complete(id, reply);
+        order.end(&mut exchange, NOW);
+        self.order = order;
         assert_eq!((waits, exchange.is_complete()), (must_wait, !must_wait));
         assert!(exchange.next_call().is_none());
         (exchange, id)
@@ -256,6 +263,25 @@ fn no_batch_overtakes_one_that_was_refused_for_too_few_replicas() {
     let retry = broker.produce(nth(0), true);
     broker.follower_fetch(1);
     assert_eq!(results(broker.finish(retry)), [(OK, 0)]);
+}
+
+#[test]
+fn a_success_is_final_only_once_the_batch_is_replicated() {
+    let nth = |sequence| write(batch_with(idempotent(ProducerKey::new(7, 0), sequence), 1));
+    for is_replicated in [false, true] {
+        let mut broker = Broker::new();
+        let first = broker.produce(nth(0), true);
+        if is_replicated {
+            broker.follower_fetch(1);
+            assert_eq!(results(broker.finish(first)), [(OK, 0)]);
+        }
+        // The log has lost the batch, or has forgotten its producer.
+        broker = Broker { order: broker.order, ..Broker::new() };
+        let next = broker.produce(nth(1), is_replicated);
+        broker.follower_fetch(i64::from(is_replicated));
+        let expected = if is_replicated { (OK, 0) } else { (NotEnoughReplicas, -1) };
+        assert_eq!(results(broker.finish(next)), [expected]);
+    }
 }
 
 #[test]

@@ -1,12 +1,14 @@
 //! A log that takes many batches in each write, beside a twin that appends them one by one.
 
 use super::{Choices, assert_equal_logs, for_each_seed};
-use crate::async_storage::fixtures::{new_log, verify};
+use crate::async_storage::fixtures::{arrive, new_log, verify};
 use crate::replica::{NOW, validated};
+use kafka_coordination::TransactionVersion;
 use kafka_coordination::broker::{CombinedWrite, PartitionLog};
-use kafka_coordination::producer::{BatchHeader, ProducerEntry, encode_records};
+use kafka_coordination::producer::{
+    BatchHeader, ProducerConnection, ProducerEntry, encode_records,
+};
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
-use kafka_coordination::{ErrorCode, TransactionVersion};
 
 /// A client that mostly sends its next batch, but also repeats, skips, and changes its epoch.
 struct Client {
@@ -43,26 +45,36 @@ impl Client {
     }
 }
 
-fn write(log: &mut PartitionLog, twin: &mut PartitionLog, choices: &mut Choices) {
+fn write(
+    connection: &mut ProducerConnection,
+    log: &mut PartitionLog,
+    twin: &mut PartitionLog,
+    choices: &mut Choices,
+) {
     let mut clients = [1, 2, 3].map(|id| Client::new(id, twin));
-    let bytes: Vec<_> =
-        (0..choices.below(16)).map(|_| clients[choices.below(3)].any_batch(choices)).collect();
+    let (mut bytes, mut arrived) = (Vec::new(), Vec::new());
+    for _ in 0..choices.below(16) {
+        let batch = clients[choices.below(3)].any_batch(choices);
+        let client = arrive(connection, &batch);
+        // The host drops some.
+        if !choices.one_in(8) {
+            bytes.push(batch);
+            arrived.push(client);
+        }
+    }
     let version = choices.pick(&[11, 12]);
     let batches: Vec<_> = bytes.iter().map(|it| validated(it, version)).collect();
     let (mut waiting, mut twins) = (Vec::new(), Vec::new());
     for (index, batch) in batches.iter().enumerate() {
-        if choices.one_in(8) {
-            let code = ErrorCode::NotEnoughReplicas;
-            assert_eq!(log.refuse(batch, code, NOW), twin.refuse(batch, code, NOW));
-        }
         let verifies = !choices.one_in(4);
-        waiting.push((index, batch, verifies.then(|| verify(log, batch)).flatten()));
+        let admitted = verifies.then(|| verify(log, batch)).flatten();
+        waiting.push((index, batch, arrived[index].attempt(), admitted));
         twins.push(verifies.then(|| verify(twin, batch)).flatten());
     }
 
     let (mut expected, mut expected_bytes) = (Vec::new(), Vec::new());
     for (index, (batch, admitted)) in batches.iter().zip(twins).enumerate() {
-        let result = twin.append(batch, admitted, NOW, |it| {
+        let result = twin.append(batch, arrived[index].attempt(), admitted, NOW, |it| {
             expected_bytes.push(it.parts().concat());
             Ok(())
         });
@@ -78,6 +90,9 @@ fn write(log: &mut PartitionLog, twin: &mut PartitionLog, choices: &mut Choices)
     }
     results.sort_by_key(|it| it.0);
     assert_eq!(results, expected);
+    for (index, _) in results.iter().filter(|it| it.1.is_ok()) {
+        arrived[*index].take_receipt().confirm();
+    }
 }
 
 #[test]
@@ -86,8 +101,9 @@ fn a_combined_write_equals_the_appends_of_its_batches() {
         let (mut log, mut twin) = (new_log(), new_log());
         log.set_leader_epoch(Some(0));
         twin.set_leader_epoch(Some(0));
+        let mut connection = ProducerConnection::new();
         for _ in 0..8 {
-            write(&mut log, &mut twin, choices);
+            write(&mut connection, &mut log, &mut twin, choices);
             assert_equal_logs(&log, &twin);
 
             let producer = Client::new(choices.pick(&[2, 3]), &twin).producer;

@@ -7,11 +7,11 @@ use crate::replica::{NOW, validated};
 use kafka_coordination::broker::{
     Appended, LogBatch, PartitionLog, PendingCheckpoint, QueueUpdate, QueuedWrite, WriteQueue,
 };
-use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
+use kafka_coordination::producer::{Attempt, BatchHeader, RecordBatch, encode_records};
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
 use kafka_coordination::{ErrorCode, TopicPartition, TransactionVersion};
 
-/// A batch without a producer, so that no refusal holds back another.
+/// A batch without a producer, so that the log takes any.
 fn records(header: BatchHeader, count: usize) -> Vec<u8> {
     encode_records(header, vec![(&b"key"[..], None); count]).unwrap()
 }
@@ -97,7 +97,13 @@ impl Host {
         };
         let result = if is_produced {
             let bytes = records(BatchHeader::new(NOW), count);
-            self.logs[log].append(&validated(&bytes, 12), None, NOW, store)
+            self.logs[log].append(
+                &validated(&bytes, 12),
+                Attempt::WITHOUT_CONNECTION,
+                None,
+                NOW,
+                store,
+            )
         } else {
             let producer = ProducerKey::new(1, 0);
             let marker = TransactionMarker::new(producer, true, 0, TransactionVersion::V0);
@@ -192,7 +198,10 @@ impl Host {
             _ if expected.was_opened => {
                 assert!(log.replay(&RecordBatch::read(&bytes).unwrap(), NOW).is_err());
                 let bytes = records(BatchHeader::new(NOW), 1);
-                assert!(log.begin_write(&validated(&bytes, 12), None, NOW).is_err());
+                assert!(
+                    log.begin_write(&validated(&bytes, 12), Attempt::WITHOUT_CONNECTION, None, NOW)
+                        .is_err()
+                );
             }
             _ => {}
         }

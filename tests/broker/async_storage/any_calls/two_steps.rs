@@ -2,12 +2,14 @@
 //! replays it once it is stored.
 
 use super::{Choices, assert_equal_logs, for_each_seed};
-use crate::async_storage::fixtures::{ROOM, at, new_log, verify};
+use crate::async_storage::fixtures::{ROOM, arrive, at, new_log, verify};
 use crate::replica::{NOW, validated};
 use kafka_coordination::broker::{
     Appended, LogBatch, LogError, PartitionLog, PendingWrite, WriteQueue, WriteStart,
 };
-use kafka_coordination::producer::{BatchHeader, ProducerEntry, RecordBatch, encode_records};
+use kafka_coordination::producer::{
+    BatchHeader, ProducerConnection, ProducerEntry, RecordBatch, encode_records,
+};
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
 use kafka_coordination::{ErrorCode, TransactionVersion};
 
@@ -23,7 +25,7 @@ enum Start {
 
 type Store<'a> = &'a mut dyn FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>;
 
-/// Stops an append at its `store`, with an error that holds no later batch back.
+/// Stops an append at its `store`.
 fn dry_run(append: impl FnOnce(Store<'_>) -> Result<Appended, LogError>) -> Start {
     let mut stored = None;
     let result = append(&mut |it| {
@@ -35,14 +37,13 @@ fn dry_run(append: impl FnOnce(Store<'_>) -> Result<Appended, LogError>) -> Star
 
 struct Write {
     pending: PendingWrite,
-    /// The client's batch. `None` for a marker.
-    produced: Option<Vec<u8>>,
     leader_epoch: Option<i32>,
     /// False once its log is replaced.
     is_current: bool,
 }
 
 struct Host {
+    connection: ProducerConnection,
     log: PartitionLog,
     twin: PartitionLog,
     stored: Vec<Vec<u8>>,
@@ -100,19 +101,25 @@ impl Host {
         let verifies = !self.needs_recovery && !choices.one_in(8);
         let [admitted, twins] = [&mut self.log, &mut self.twin]
             .map(|log| if verifies { verify(log, &batch) } else { None });
+        let mut client = arrive(&mut self.connection, &bytes);
+        let attempt = client.attempt();
+        // The two logs have to agree on any attempt, so also on one after a wrong confirmation.
+        if choices.one_in(2) {
+            client.take_receipt().confirm();
+        }
         let expected = if self.needs_recovery {
             Start::Refused(LogError::NotLeader)
         } else if self.is_busy() {
-            Start::Refused(self.twin.refuse(&batch, BUSY, NOW))
+            Start::Refused(LogError::Storage { code: BUSY })
         } else {
-            dry_run(|store| self.twin.append(&batch, twins, NOW, store))
+            dry_run(|store| self.twin.append(&batch, attempt, twins, NOW, store))
         };
         if !in_one_step {
-            let start = self.log.begin_write(&batch, admitted, NOW);
-            self.began(start, &expected, Some(bytes.clone()));
+            let start = self.log.begin_write(&batch, attempt, admitted, NOW);
+            self.began(start, &expected);
             return;
         }
-        let result = self.log.append(&batch, admitted, NOW, |_| Ok(()));
+        let result = self.log.append(&batch, attempt, admitted, NOW, |_| Ok(()));
         if let Start::New(bytes) = expected {
             assert!(!result.unwrap().is_duplicate);
             self.store(bytes);
@@ -133,15 +140,10 @@ impl Host {
             dry_run(|store| self.twin.append_marker(&marker, NOW, store))
         };
         let start = self.log.begin_marker_write(&marker, NOW).map(WriteStart::New);
-        self.began(start, &expected, None);
+        self.began(start, &expected);
     }
 
-    fn began(
-        &mut self,
-        start: Result<WriteStart, LogError>,
-        expected: &Start,
-        produced: Option<Vec<u8>>,
-    ) {
+    fn began(&mut self, start: Result<WriteStart, LogError>, expected: &Start) {
         if !matches!(expected, Start::Refused(_)) {
             self.twin.advance_high_watermark(self.recovered_offset);
         }
@@ -149,7 +151,7 @@ impl Host {
             Ok(WriteStart::New(pending)) => {
                 let (bytes, leader_epoch) =
                     (pending.batch().parts().concat(), self.twin.leader_epoch());
-                self.writes.push(Write { pending, produced, leader_epoch, is_current: true });
+                self.writes.push(Write { pending, leader_epoch, is_current: true });
                 Start::New(bytes)
             }
             Ok(WriteStart::Duplicate(appended)) => Start::Duplicate(appended),
@@ -191,12 +193,7 @@ impl Host {
         let Some(write) = choices.take(&mut self.writes) else { return };
         match choices.below(10) {
             0 => self.needs_recovery |= write.is_current,
-            1..3 => {
-                write.pending.refused(&mut self.log);
-                if let Some(bytes) = write.produced.filter(|_| write.is_current) {
-                    self.twin.refuse(&validated(&bytes, 12), ErrorCode::KafkaStorageError, NOW);
-                }
-            }
+            1..3 => write.pending.refused(&mut self.log),
             _ => self.written(write, choices),
         }
     }
@@ -229,6 +226,7 @@ impl Host {
 fn a_write_in_two_steps_equals_an_append_at_the_assigned_offset() {
     for_each_seed(100, |choices| {
         let mut host = Host {
+            connection: ProducerConnection::new(),
             log: new_log(),
             twin: new_log(),
             stored: Vec::new(),
