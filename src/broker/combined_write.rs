@@ -278,7 +278,6 @@ impl<T> WriteBuilder<T> {
         let now = self.now;
         let (mut header, records) = batch.appended_at(now);
         let content = data_content(&header.fields);
-        log.producers.check_room(&self.append, header.fields.producer_id)?;
         self.append.set_client(attempt, log.batch_guard(admitted, &header.fields));
         let verdict = log.check_as_leader(&mut self.append, &mut header, records, content)?;
         log.commit_replayed();

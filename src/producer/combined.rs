@@ -9,11 +9,27 @@ use super::entry::ProducerEntry;
 use super::states::ProducerStates;
 use super::validation::{ProducerAppendError, ProducerVerdict};
 use super::verification::Guard;
+use crate::events::info;
+use crate::transaction_version::TransactionVersion;
 
 impl Append {
     /// Sets the attempt and the verification guard of a client's next batch.
     pub(crate) const fn set_client(&mut self, attempt: Attempt, guard: Option<Guard>) {
         (self.origin, self.guard) = (Origin::Client(attempt), guard);
+    }
+
+    /// Makes the next batch a coordinator's marker of this version.
+    pub(super) const fn set_marker(&mut self, version: TransactionVersion) {
+        (self.origin, self.guard) = (Origin::Coordinator, None);
+        self.transaction_version = Some(version);
+    }
+
+    pub(super) fn has_batch_of(&self, producer_id: i64) -> bool {
+        match &self.pending {
+            PendingChanges::Empty => false,
+            PendingChanges::SingleBatch(packed) => packed.producer_id == producer_id,
+            PendingChanges::MultiBatch(buffer) => buffer.find(producer_id).is_some(),
+        }
     }
 
     /// The entry of a producer after its batches in a [combined](ProducerStates::begin_combined)
@@ -31,15 +47,36 @@ impl ProducerStates {
         Append { pending: PendingChanges::MultiBatch(Box::default()), ..append }
     }
 
+    /// Pushes a batch or a marker on a leader that verifies transactions.
+    #[inline]
+    pub(crate) fn push_as_leader(
+        &self,
+        append: &mut Append,
+        batch: &ProducerBatch,
+    ) -> Result<ProducerVerdict, ProducerAppendError> {
+        if matches!(append.pending, PendingChanges::SingleBatch(_)) {
+            self.move_to_buffer(append, Box::default());
+        }
+        self.check_room(append, batch.producer_id)?;
+        let verdict = self.push(append, batch);
+        // The coordinator has verified the new transaction, so it sends no marker for the open one
+        // any more: this log has lost it, or has a successor. As in Kafka, the next marker ends both.
+        if let Err(ProducerAppendError::EpochInTransaction { producer_id, .. }) = verdict {
+            let offset = batch.base_offset;
+            info!(producer_id, offset, "a transaction joins one without a marker");
+            return self.push_as_follower(append, batch);
+        }
+        verdict
+    }
+
     /// Checks the limit for a known producer that the new ones before it may evict. Its batch would
     /// then add it again, also if all the others have a transaction open.
-    pub(crate) fn check_room(
-        &self,
-        append: &Append,
-        producer_id: i64,
-    ) -> Result<(), ProducerAppendError> {
-        let has_new_producers = append.buffer().is_some_and(|it| it.new_producers > 0);
-        let committed = self.producer(producer_id).filter(|_| has_new_producers);
+    #[inline]
+    fn check_room(&self, append: &Append, producer_id: i64) -> Result<(), ProducerAppendError> {
+        if append.buffer().is_none_or(|it| it.new_producers == 0) {
+            return Ok(());
+        }
+        let committed = self.producer(producer_id);
         let entry = committed.map(|it| append.staged_entry(producer_id).unwrap_or(it));
         if entry.is_some_and(|it| it.current_transaction().is_none()) {
             self.check_producer_limit(append)?;
@@ -49,7 +86,7 @@ impl ProducerStates {
 
     /// Pushes one batch with the checks of a follower, whatever the origin of the append.
     #[cold]
-    pub(crate) fn push_as_follower(
+    fn push_as_follower(
         &self,
         append: &mut Append,
         batch: &ProducerBatch,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::attempt::{Attempt, BatchSequence};
 use super::notes::{NoteKey, Notes, Receipt, TopicKey};
-use crate::codec::{BatchHeader, RecordBatch, RecordBatchError};
+use crate::codec::{BatchHeader, Compression, RecordBatch, RecordBatchError};
 use crate::error_code::ErrorCode;
 use crate::events::info;
 
@@ -49,7 +49,10 @@ impl ProducerConnection {
     }
 
     /// Checks the records of one partition of a `Produce` request: they are one batch, with the
-    /// right checksum, as a client may send it. The records inside the batch are not read. O(bytes).
+    /// right checksum, as a client may send it. O(bytes).
+    ///
+    /// An uncompressed batch must have as many records as it claims, or they would share offsets with the
+    /// next batch. Compressed records are not read, so check their count yourself if you have the codecs.
     ///
     /// Call it in the order of arrival and before anything else can fail, even before you look for the
     /// partition. It needs no lock. `bytes` can be a `Vec<u8>`, or a `Bytes` of the crate `bytes`.
@@ -133,13 +136,17 @@ fn read_client_header(bytes: &[u8]) -> Result<BatchHeader, RecordBatchError> {
     let records = RecordBatch::read(bytes)?;
     records.check_checksum()?;
     records.check_from_client()?;
+    if records.header().compression == Compression::None {
+        records.records()?.try_for_each(|record| record.map(drop))?;
+    }
     Ok(*records.header())
 }
 
 /// A batch that has passed [`ProducerConnection::check`]. It borrows nothing.
 ///
-/// Pass it to [`begin_write`](super::PartitionProducers::begin_write), or pass its
-/// [`attempt`](Self::attempt) to a lower level. To respond with an error of your own, just drop it.
+/// Pass it to [`begin_write`](super::PartitionProducers::begin_write) or to
+/// [`submit`](super::ProducerQueue::submit), or pass its [`attempt`](Self::attempt) to a lower level.
+/// To respond with an error of your own, just drop it.
 #[derive(Debug)]
 #[must_use = "the batch is not stored yet"]
 pub struct ClientBatch {

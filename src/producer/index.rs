@@ -41,6 +41,10 @@ impl SlotIndex {
         Self { buckets: vec![EMPTY_BUCKET; buckets], len: 0 }
     }
 
+    pub(super) const fn heap_bytes(&self) -> usize {
+        heap::array::<Bucket>(self.buckets.capacity())
+    }
+
     /// Whether less than an eighth of the buckets is in use. After a growth, half of them are.
     pub(super) const fn is_mostly_empty(&self) -> bool {
         self.buckets.len() / 8 > self.len
@@ -183,6 +187,13 @@ pub(super) struct PagedVec<T> {
 }
 
 impl<T: Copy> PagedVec<T> {
+    /// O(1): all pages but the last have their full size.
+    pub(super) fn heap_bytes(&self) -> usize {
+        heap::array::<Vec<T>>(self.pages.capacity())
+            + self.pages.len().saturating_sub(1) * heap::array::<T>(PAGE_LEN)
+            + self.pages.last().map_or(0, |it| heap::array::<T>(it.capacity()))
+    }
+
     pub(super) fn with_capacity(elements: usize) -> Self {
         let full_pages = elements / PAGE_LEN;
         let mut pages: Vec<_> = (0..full_pages).map(|_| Vec::with_capacity(PAGE_LEN)).collect();

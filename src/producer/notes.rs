@@ -107,6 +107,10 @@ impl Receipt {
         }
     }
 
+    pub(super) const fn ends_note(&self) -> bool {
+        self.round > 0
+    }
+
     /// Moves the right to confirm into a new receipt.
     pub(super) fn split_off(&mut self) -> Self {
         Self { shared: self.shared.clone(), round: mem::take(&mut self.round) }

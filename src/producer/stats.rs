@@ -1,11 +1,13 @@
 //! Gauges of a partition's producer state, for a host's metrics.
 
-use super::entry::ProducerEntry;
-use super::states::ProducerStates;
-use super::transactions::UnreplicatedTransaction;
-use super::verification::Verification;
+use alloc::vec::Vec;
 
-/// The gauges of a [`PartitionProducers`](super::PartitionProducers) or a [`ProducerStates`].
+use super::expiry::EvictionHeap;
+use super::states::ProducerStates;
+use crate::heap;
+
+/// The gauges of a [`PartitionProducers`](super::PartitionProducers), a
+/// [`ProducerQueue`](super::ProducerQueue) or a [`ProducerStates`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProducerStats {
@@ -18,29 +20,38 @@ pub struct ProducerStats {
     pub unreplicated_transactions: usize,
     /// Verifications that wait for a coordinator, or for their batch.
     pub verifications: usize,
-    /// The estimated memory of all of the above, in bytes.
+    /// How many producers were evicted at the [limit](super::ProducerConfig::with_producers_max) since
+    /// the value was created. The retry of an evicted producer is stored twice.
+    pub evictions: u64,
+    /// What counts for the [limit of a queue](super::ProducerQueue::set_max_bytes).
+    pub queued_bytes: usize,
+    /// The estimated memory of the partition in bytes, with the value itself, its spare capacity, and a
+    /// checkpoint that is kept back. A load that is under way is not counted.
     pub bytes: usize,
 }
 
 impl ProducerStates {
     /// Returns the gauges. O(1).
     pub fn stats(&self) -> ProducerStats {
-        /// The estimated overhead per item: its key, its hash table entry and its expiration
-        /// timestamp.
-        const ITEM_OVERHEAD_BYTES: usize = 40;
-        let producers = self.table.len();
-        let ongoing_transactions = self.transactions.ongoing_count();
-        let unreplicated_transactions = self.transactions.unreplicated_count();
-        let verifications = self.verifications.len();
-        let transactions = ongoing_transactions + unreplicated_transactions;
+        let kept_checkpoint = self.kept_checkpoint.as_ref();
+        let bytes = size_of::<Self>()
+            + self.table.heap_bytes()
+            + self.eviction_heap.as_ref().map_or(0, EvictionHeap::heap_bytes)
+            + heap::array::<i64>(self.removed_ids.capacity())
+            + self.transactions.heap_bytes()
+            + self.verifications.heap_bytes()
+            + kept_checkpoint.map_or(0, |it| {
+                heap::array::<(i64, Vec<u8>)>(1) + heap::allocation(it.1.capacity())
+            })
+            + self.spare_buffer.as_ref().map_or(0, |it| it.heap_bytes());
         ProducerStats {
-            producers,
-            ongoing_transactions,
-            unreplicated_transactions,
-            verifications,
-            bytes: producers * (ITEM_OVERHEAD_BYTES + size_of::<ProducerEntry>())
-                + transactions * (ITEM_OVERHEAD_BYTES + size_of::<UnreplicatedTransaction>())
-                + verifications * (ITEM_OVERHEAD_BYTES + size_of::<Verification>()),
+            producers: self.table.len(),
+            ongoing_transactions: self.transactions.ongoing_count(),
+            unreplicated_transactions: self.transactions.unreplicated_count(),
+            verifications: self.verifications.len(),
+            evictions: self.evictions,
+            queued_bytes: 0,
+            bytes,
         }
     }
 }

@@ -7,6 +7,7 @@ use foldhash::fast::FixedState;
 
 use super::entry::ProducerEntry;
 use super::index::{PagedVec, SlotIndex};
+use crate::heap;
 use crate::slab::existing;
 
 /// The timestamp of a producer that cannot expire, because it has an open transaction.
@@ -76,6 +77,11 @@ impl ProducerTable {
 
     pub(super) const fn len(&self) -> usize {
         self.timestamps.len()
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        let timestamps = heap::array::<i64>(self.timestamps.capacity());
+        self.index.heap_bytes() + self.slots.heap_bytes() + timestamps
     }
 
     pub(super) fn slots(&self) -> Range<u32> {

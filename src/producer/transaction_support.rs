@@ -58,7 +58,7 @@ impl TransactionSupport {
         matches!(self, Self::AddPartitions)
     }
 
-    /// The argument for [`start_verification`](super::ProducerStates::start_verification).
+    /// Whether the client bumps its epoch at the end of each transaction.
     pub const fn epoch_bump(self) -> EpochBump {
         if self.adds_partitions() { EpochBump::Supported } else { EpochBump::Unsupported }
     }

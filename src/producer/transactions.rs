@@ -10,6 +10,7 @@ use hashbrown::HashSet;
 
 use super::batch::{Position, ProducerBatch};
 use super::states::{MIN_CAPACITY, ProducerStates};
+use crate::aborted_transaction::AbortedTransaction;
 use crate::heap;
 use crate::time::Timestamp;
 
@@ -30,6 +31,16 @@ pub struct CompletedTransaction {
     pub last_offset: i64,
     /// Whether it was aborted. Only aborted transactions go into the transaction index.
     pub is_aborted: bool,
+}
+
+impl CompletedTransaction {
+    /// Its entry in the transaction index, if it was aborted.
+    pub(super) fn index_entry(self, last_stable_offset: i64) -> Option<AbortedTransaction> {
+        let Self { producer_id, first_offset, last_offset, is_aborted } = self;
+        let entry =
+            AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset };
+        is_aborted.then_some(entry)
+    }
 }
 
 /// A transaction that has no marker, or for which [`ProducerStates::confirm_completed`] has not
@@ -104,6 +115,15 @@ impl ProducerStates {
         self.transactions.confirm_oldest();
         self.advance_map_end_offset();
         self.check_invariants(None);
+    }
+
+    /// Confirms each completed transaction, and reports those that were aborted.
+    #[inline]
+    pub(crate) fn confirm_all(&mut self, mut report: impl FnMut(AbortedTransaction)) {
+        while let Some((completed, last_stable_offset)) = self.next_completed() {
+            completed.index_entry(last_stable_offset).into_iter().for_each(&mut report);
+            self.confirm_completed();
+        }
     }
 
     /// Removes the unreplicated transactions whose marker is below the high watermark, so that the
@@ -181,6 +201,15 @@ impl Transactions {
         self.unreplicated.clear();
         self.unconfirmed.clear();
         self.trim();
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        let UnreplicatedQueue { by_marker_offset, min_queue, first_offsets } = &self.unreplicated;
+        heap::array::<(i64, Option<OngoingTransaction>)>(self.ongoing.slots.capacity())
+            + heap::array::<UnreplicatedTransaction>(by_marker_offset.capacity())
+            + heap::array::<UnreplicatedTransaction>(min_queue.capacity())
+            + heap::allocation(first_offsets.allocation_size())
+            + heap::array::<CompletedTransaction>(self.unconfirmed.capacity())
     }
 
     /// Releases the memory of a burst of ongoing transactions.

@@ -18,10 +18,6 @@ use crate::time::Timestamp;
 
 /// A verification guard, which ties an append to one verification. Each verification of a partition
 /// has a different guard. Kafka: `VerificationGuard`.
-///
-/// A new [`ProducerStates`] repeats the guards of the one that it replaces, unless it gets another
-/// [first guard](super::ProducerConfig::with_first_guard). [`broker`](crate::broker) needs no such
-/// care.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[doc(alias = "VerificationGuard")]
@@ -166,7 +162,8 @@ impl From<VerificationError> for ErrorCode {
     }
 }
 
-/// Verifications.
+/// Verifications, for the vectors and tests. A host gets them from [`ProducerQueue`](super::ProducerQueue).
+#[doc(hidden)]
 impl ProducerStates {
     /// Starts the verification of a transaction with its coordinator, or joins the pending
     /// verification. The leader calls it before it appends a batch that may start a transaction in
@@ -184,7 +181,6 @@ impl ProducerStates {
     ///
     /// # Errors
     /// [`VerificationError`].
-    #[doc(alias = "maybeStartTransactionVerification")]
     pub fn start_verification(
         &mut self,
         producer_id: i64,
@@ -213,6 +209,13 @@ impl ProducerStates {
     /// Kafka's exactly.
     pub fn abandon_verification(&mut self, producer_id: i64, guard: Guard) -> bool {
         self.verifications.remove_if_guard(producer_id, guard)
+    }
+
+    /// Takes a coordinator's error. The verification stays for the retry, if clients send one.
+    pub(crate) fn fail_verification(&mut self, producer_id: i64, guard: Guard, code: ErrorCode) {
+        if !code.is_retriable() {
+            self.abandon_verification(producer_id, guard);
+        }
     }
 
     /// The pending verification of a producer.
@@ -264,6 +267,10 @@ impl Verifications {
 
     pub(super) fn len(&self) -> usize {
         self.pending.len()
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        heap::allocation(self.pending.allocation_size())
     }
 
     pub(super) fn is_empty(&self) -> bool {

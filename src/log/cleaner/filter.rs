@@ -10,13 +10,13 @@ use super::offset_map::OffsetMap;
 use super::plan::{CleaningPlan, Group};
 use super::progress::{Progress, RecordOffsets};
 use super::rewrite::{Selection, write_empty};
+use crate::aborted_transaction::AbortedTransaction;
 use crate::codec::{
     CONTROL_TYPE_ABORT, CONTROL_TYPE_COMMIT, RecordBatch, RecordBatchError, has_delete_horizon,
 };
 use crate::events::warn;
 use crate::log::records::{RecordStream, StreamCodec};
 use crate::log::segment::Segment;
-use crate::log::transaction_index::AbortedTransaction;
 use crate::time::Timestamp;
 
 /// The length of a batch is an `int32`.

@@ -9,11 +9,11 @@ use super::keys::{KeyOffsets, Latest};
 use super::plan::{CleaningPlan, Group};
 use super::progress::{Progress, RecordOffsets};
 use super::transactions::{LastRecord, Transactions};
+use crate::aborted_transaction::AbortedTransaction;
 use crate::codec::RecordBatch;
 use crate::log::reader::stop_if;
 use crate::log::records::{RecordStream, StreamCodec};
 use crate::log::segment::{Segment, index_containing};
-use crate::log::transaction_index::AbortedTransaction;
 
 /// The first pass of a round, which finds the latest offset of each key in the dirty part of the
 /// log. Dropping it cancels the round.

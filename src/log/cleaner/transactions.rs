@@ -3,8 +3,8 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
+use crate::aborted_transaction::AbortedTransaction;
 use crate::codec::BatchHeader;
-use crate::log::transaction_index::AbortedTransaction;
 
 /// An active producer. Compaction keeps the header of its last batch, so that a replay of the log
 /// restores its epoch and its sequence number.

@@ -1,0 +1,64 @@
+//! What a host passes to a queue with a batch, and what the queue asks of it.
+
+use alloc::string::String;
+use alloc::sync::Arc;
+use core::ops::Range;
+
+use crate::aborted_transaction::AbortedTransaction;
+use crate::error_code::ErrorCode;
+use crate::time::Monotonic;
+
+/// The fields of a `Produce` request that hold for all its batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "the fields of Kafka's request")]
+pub struct ProduceOptions<'a> {
+    /// The version of the request. It decides the version of transactions, and which errors the client
+    /// knows.
+    pub version: i16,
+    /// With -1 the response waits for the high watermark. With 1 or 0 it waits only for the write.
+    pub acks: i16,
+    /// The transactional id. The host has authorized it.
+    pub transactional_id: Option<&'a str>,
+    /// The time of the request's arrival plus its timeout.
+    pub deadline: Monotonic,
+}
+
+/// What the host has to do: see [`ProducerQueue::next_event`](super::ProducerQueue::next_event).
+#[derive(Debug)]
+#[allow(clippy::exhaustive_enums, reason = "a host has to act on each")]
+#[must_use = "a client, a coordinator or a consumer waits for it"]
+pub enum ProducerEvent<T> {
+    /// Respond with the first of these offsets, or with this error. Results come in any order, and a
+    /// connection's responses must keep that of its requests. With `acks=0`, send nothing, and close the
+    /// connection after an error.
+    Respond(T, Result<Range<i64>, ErrorCode>),
+    /// Ask the transaction coordinator, and pass its response to
+    /// [`finish_verification`](super::ProducerQueue::finish_verification). Only this producer's later
+    /// batches wait for it.
+    Verify(VerificationRequest),
+    /// Add this to the transaction index, unless that has it already, before you serve the next fetch.
+    /// If that fails, load the partition, which reports it again.
+    Aborted(AbortedTransaction),
+    /// The queue has room again. Submit the batches that it has returned, and read their connections.
+    Room,
+    /// The high watermark has reached a [checkpoint](super::ProducerQueue::checkpoint) that was kept
+    /// back. Ask for it now if a deletion waits for it.
+    CheckpointReady,
+}
+
+/// The question whether a producer may begin a transaction in the queue's partition (KIP-890): the fields
+/// of an `AddPartitionsToTxn` request. It borrows nothing.
+#[derive(Debug)]
+#[must_use = "the batch waits for the coordinator until its deadline"]
+pub struct VerificationRequest {
+    /// The transactional id of the `Produce` request.
+    pub transactional_id: String,
+    /// The producer id.
+    pub producer_id: i64,
+    /// The producer epoch.
+    pub producer_epoch: i16,
+    /// Whether the client has added the partition itself. Otherwise the coordinator adds it.
+    pub is_verify_only: bool,
+    /// The waiting producer has the other reference. A number would repeat in a queue that replaces this one.
+    pub(super) ticket: Arc<()>,
+}

@@ -1,0 +1,469 @@
+//! The batches of a partition from their arrival until their response: they wait for a write, for
+//! their coordinator, and for the high watermark.
+
+mod events;
+mod requests;
+mod stopped;
+mod uncommitted;
+mod write;
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::mem;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use super::batch::EndMarker;
+use super::config::ProducerConfigError;
+use super::connection::ClientBatch;
+use super::entry::ProducerEntry;
+use super::load::{PartitionProducersError, ProducerReplay};
+use super::partition::{BatchWrite, PartitionProducers, STORAGE_ERROR, UNKNOWN_OUTCOME};
+use super::stats::ProducerStats;
+use crate::error_code::ErrorCode;
+use crate::time::{Monotonic, Timestamp};
+use crate::transaction_version::TransactionVersion;
+use crate::write_outcome::WriteOutcome;
+pub use events::{ProduceOptions, ProducerEvent, VerificationRequest};
+use requests::Requests;
+
+/// The default limit on the size of a queue: sixteen of the largest batches that Kafka takes by default.
+const DEFAULT_MAX_BYTES: usize = 16 << 20;
+
+/// The producers of one partition, for a broker with replicas, shared syncs, or a transaction
+/// coordinator of its own. It owns each batch from its arrival until its response. The records stay
+/// in the host's own log. The guide `docs/five-modules.md` has a host to copy.
+///
+/// Each batch comes with a `T` of the host's, such as the sender of its response, which one
+/// [event](Self::next_event) returns. Keep the queue under the lock of its log, on leaders and
+/// followers. **After any other call, make these:**
+///
+/// 1. If the queue [needs a load](Self::needs_load), begin one.
+/// 2. Call [`next_write`](Self::next_write), and start that write.
+/// 3. Call [`next_event`](Self::next_event) until it has none.
+/// 4. Set a timer to [`next_deadline`](Self::next_deadline).
+///
+/// One write is under way at a time, with the batches of many connections. No response rests on a batch
+/// that is not stored: a retry of one, or an error because of it, waits for the end of its write.
+///
+/// ```
+/// use kafka_coordination::producer::*;
+/// use kafka_coordination::{Monotonic, Timestamp, WriteOutcome};
+///
+/// let now = Timestamp::from_millis(1_000);
+/// let mut queue = ProducerQueue::new(rand::random());
+/// let replay = queue.begin_load(0, now)?;
+/// queue.finish_load(replay, 0)?;
+/// queue.set_leadership(Some(0));
+///
+/// // Two batches of ten records arrive, in version 12 of Produce and with `acks=all`.
+/// let mut connection = ProducerConnection::new();
+/// let deadline = Monotonic::from_millis(30_000);
+/// let options = ProduceOptions { version: 12, acks: -1, transactional_id: None, deadline };
+/// for (request, base_sequence) in [("first", 0), ("second", 10)] {
+///     let header = BatchHeader::new(now);
+///     let header = BatchHeader { producer_id: 7, producer_epoch: 0, base_sequence, ..header };
+///     let bytes = encode_records(header, [(&b"key"[..], None); 10])?;
+///     let batch = connection.check("orders", 0, bytes)?;
+///     assert!(queue.submit(request, batch, &options).is_ok(), "the queue has room");
+/// }
+///
+/// // They share one write, and their responses wait for the replicas.
+/// let write = queue.next_write(0, 1 << 20, now).unwrap();
+/// assert_eq!(write.offsets(), 0..20);
+/// queue.finish_write(write, WriteOutcome::Stored, now);
+/// assert!(queue.next_event().is_none());
+/// queue.set_high_watermark(10);
+/// let Some(ProducerEvent::Respond(request, result)) = queue.next_event() else { unreachable!() };
+/// assert_eq!((request, result), ("first", Ok(0..10)));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// # Mistakes of a host
+///
+/// The crate cannot see these, nor those of the log that [`PartitionProducers`] lists:
+///
+/// | mistake | result |
+/// | --- | --- |
+/// | A write is reported as `Stored` before its sync. | A power failure loses acknowledged records. |
+/// | A write is reported as `NotStored`, and a replica has got it. | Its retry is stored twice. |
+/// | The log is truncated, and no load follows before it has grown back to its former end. | Records that are gone are acknowledged. |
+/// | A connection submits a later batch before one that the full queue has returned. | The records of a producer without idempotence change their order. |
+/// | A fetch is served between an [`Aborted`](ProducerEvent::Aborted) event and its entry in the index. | `read_committed` consumers get aborted records. |
+#[derive(Debug)]
+pub struct ProducerQueue<T> {
+    partition: PartitionProducers,
+    /// Whether `partition` was loaded at the end of the last call.
+    was_loaded: bool,
+    is_leader: bool,
+    high_watermark: i64,
+    /// The offset of a checkpoint that was kept back, until an event has reported it.
+    awaited_checkpoint: Option<i64>,
+    max_bytes: usize,
+    /// `None` while the partition is idle, as most of a broker's are.
+    requests: Option<Box<Requests<T>>>,
+}
+
+impl<T> ProducerQueue<T> {
+    /// A follower that [needs a load](Self::needs_load), even if its log is empty. Clients choose
+    /// the keys of its hash table, so `hash_seed` is a random number.
+    pub fn new(hash_seed: u64) -> Self {
+        Self {
+            partition: PartitionProducers::new(hash_seed),
+            was_loaded: false,
+            is_leader: false,
+            high_watermark: 0,
+            awaited_checkpoint: None,
+            max_bytes: DEFAULT_MAX_BYTES,
+            requests: None,
+        }
+    }
+
+    /// As [`PartitionProducers::needs_load`].
+    #[must_use]
+    pub fn needs_load(&self) -> bool {
+        self.partition.needs_load()
+    }
+
+    /// As [`PartitionProducers::begin_load`], whose rules for the log apply. Call it also after a
+    /// truncation. Batches wait until the load is finished or dropped, so the host can read without the
+    /// lock. A batch that is stored and not committed gets `REQUEST_TIMED_OUT`.
+    ///
+    /// Report the high watermark first. Each transaction that ends above it takes memory during the load.
+    ///
+    /// # Errors
+    /// [`Busy`](PartitionProducersError::Busy) during a write.
+    pub fn begin_load(
+        &mut self,
+        start_offset: i64,
+        now: Timestamp,
+    ) -> Result<ProducerReplay, PartitionProducersError> {
+        let replay = self.partition.begin_load(start_offset, now)?;
+        self.check_loaded();
+        Ok(replay.with_transactions(self.high_watermark))
+    }
+
+    /// As [`PartitionProducers::finish_load`]. Each aborted transaction that the load has replayed
+    /// becomes an [event](ProducerEvent::Aborted).
+    ///
+    /// # Errors
+    /// Those of [`PartitionProducers::finish_load`].
+    pub fn finish_load(
+        &mut self,
+        mut replay: ProducerReplay,
+        end_offset: i64,
+    ) -> Result<(), PartitionProducersError> {
+        let aborted = replay.aborted.take().filter(|it| !it.is_empty());
+        self.partition.finish_load(replay, end_offset)?;
+        if let Some(aborted) = aborted {
+            self.requests.get_or_insert_default().aborted = aborted;
+        }
+        self.was_loaded = true;
+        self.commit();
+        Ok(())
+    }
+
+    /// Makes this replica the leader in an epoch, or a follower (`None`). O(batches) for a change.
+    ///
+    /// After a change, a batch that is stored and not committed gets `REQUEST_TIMED_OUT`, since the next
+    /// leader may have it or not. On a follower, [`next_write`](Self::next_write) gives all others
+    /// `NOT_LEADER_OR_FOLLOWER`. So resign before you drop the queue of a partition.
+    pub fn set_leadership(&mut self, leader_epoch: Option<i32>) {
+        if leader_epoch == self.is_leader.then_some(self.partition.leader_epoch) {
+            return;
+        }
+        self.is_leader = leader_epoch.is_some();
+        self.partition.set_leader_epoch(leader_epoch.unwrap_or(-1));
+        // Another leader may have written the marker of a transaction that was verified here.
+        self.partition.states.clear_verifications();
+        if let Some(requests) = &mut self.requests {
+            requests.end_epoch();
+        }
+    }
+
+    /// Reports the high watermark, on leaders and followers. Without replicas it is the log end offset
+    /// after each stored write. O(responses).
+    ///
+    /// It counts only up to the end of the log and of the write under way, so report it again after
+    /// the next write.
+    pub fn set_high_watermark(&mut self, offset: i64) {
+        self.high_watermark = offset;
+        self.commit();
+    }
+
+    /// Queues a client's batch, in the order of its connection. O(1).
+    ///
+    /// # Errors
+    /// A [full](Self::set_max_bytes) queue returns the batch. Stop reading its connection, and submit it
+    /// again after [`Room`](ProducerEvent::Room). **Do not respond with an error in its place**, which would
+    /// reorder the records of a producer without idempotence, and lose them with `acks=0`.
+    #[allow(clippy::result_large_err, reason = "the batch only goes back where it came from")]
+    pub fn submit(
+        &mut self,
+        to: T,
+        batch: ClientBatch,
+        options: &ProduceOptions<'_>,
+    ) -> Result<(), (T, ClientBatch)> {
+        let requests = self.requests.get_or_insert_default();
+        if requests.size_bytes() >= self.max_bytes {
+            requests.is_room_awaited = true;
+            return Err((to, batch));
+        }
+        requests.add_batch(to, batch, options);
+        Ok(())
+    }
+
+    /// Queues the marker that a coordinator sends to end a transaction. Its response waits for the high
+    /// watermark, at most until `deadline`. O(1).
+    ///
+    /// A full queue takes it too, and it passes the batches that wait for a verification. Their
+    /// coordinator may answer only once the marker is written.
+    pub fn submit_marker(
+        &mut self,
+        to: T,
+        producer_id: i64,
+        producer_epoch: i16,
+        marker: EndMarker,
+        version: TransactionVersion,
+        deadline: Monotonic,
+    ) {
+        let requests = self.requests.get_or_insert_default();
+        requests.add_marker(to, (producer_id, producer_epoch), marker, version, deadline);
+    }
+
+    /// Reports the coordinator's response to a [`Verify`](ProducerEvent::Verify), with its own error
+    /// code, or `NETWORK_EXCEPTION` if there was none. O(log verifications).
+    ///
+    /// A late response is ignored. After a load or a change of the leader, the queue asks again.
+    #[allow(clippy::needless_pass_by_value, reason = "a request has one response")]
+    pub fn finish_verification(
+        &mut self,
+        request: VerificationRequest,
+        outcome: Result<(), ErrorCode>,
+    ) {
+        if let Some(requests) = &mut self.requests
+            && requests.stopped.awaits(&request)
+        {
+            requests.end_verification(request.producer_id, outcome, &mut self.partition.states);
+        }
+    }
+
+    /// Decides on the batches whose turn has come, and returns one write of those that are new: at most
+    /// `max_bytes`, but at least one batch. `end_offset` is the end of the host's own log. It copies each
+    /// batch at most once. O(batches that it decides, and their bytes).
+    ///
+    /// During a write or a load it returns `None`, and the batches go on waiting. If a load is due and none
+    /// is under way, they get `KAFKA_STORAGE_ERROR`.
+    #[must_use = "a write that is dropped needs a load"]
+    pub fn next_write(
+        &mut self,
+        end_offset: i64,
+        max_bytes: usize,
+        now: Timestamp,
+    ) -> Option<BatchWrite> {
+        self.check_loaded();
+        self.requests.as_ref().filter(|it| it.writing.is_empty() && it.has_undecided())?;
+        let code = if !self.is_leader {
+            ErrorCode::NotLeaderOrFollower
+        } else if self.partition.is_permit_out() {
+            return None;
+        } else if self.partition.prepare_write(end_offset, now).is_ok() {
+            let requests = self.requests.as_mut()?;
+            let write = requests.next_write(&mut self.partition, max_bytes, now);
+            // The original of a duplicate may be committed already.
+            self.commit();
+            return write;
+        } else {
+            self.check_loaded();
+            STORAGE_ERROR
+        };
+        self.requests.as_mut()?.reject_undecided(code);
+        None
+    }
+
+    /// As [`PartitionProducers::begin_replica_write`].
+    ///
+    /// # Errors
+    /// Those of [`PartitionProducers::begin_replica_write`].
+    pub fn begin_replica_write(
+        &mut self,
+        batches: impl Into<Bytes>,
+        end_offset: i64,
+        now: Timestamp,
+    ) -> Result<BatchWrite, PartitionProducersError> {
+        let write = self.partition.begin_replica_write(batches, end_offset, now);
+        self.check_loaded();
+        write
+    }
+
+    /// Reports the outcome of a write. [`Stored`](WriteOutcome::Stored) means that all its batches are
+    /// durable on this broker, so their replication overlaps the next write. If only some may be stored,
+    /// report [`Unknown`](WriteOutcome::Unknown), after which the queue needs a load. O(batches).
+    pub fn finish_write(&mut self, write: BatchWrite, outcome: WriteOutcome, now: Timestamp) {
+        let Some(outcome) = self.partition.end_write(write, outcome, now) else { return };
+        self.partition.states.confirm_all(|aborted| {
+            self.requests.get_or_insert_default().aborted.push_back(aborted);
+        });
+        if let Some(requests) = &mut self.requests {
+            match outcome {
+                WriteOutcome::Stored => requests.hold_written(),
+                WriteOutcome::NotStored => requests.reject_written(STORAGE_ERROR),
+                WriteOutcome::Unknown => requests.reject_written(UNKNOWN_OUTCOME),
+            }
+        }
+        self.check_loaded();
+        self.commit();
+    }
+
+    /// The next thing that the host has to do. O(1).
+    pub fn next_event(&mut self) -> Option<ProducerEvent<T>> {
+        let event = self.requests.as_mut().and_then(|it| it.next_event(self.max_bytes));
+        event.or_else(|| {
+            let (offset, committed) = (self.awaited_checkpoint?, self.committed()?);
+            // A truncation may have cut the log below that checkpoint.
+            (committed >= offset.min(self.partition.states.map_end_offset())).then(|| {
+                self.awaited_checkpoint = None;
+                ProducerEvent::CheckpointReady
+            })
+        })
+    }
+
+    /// When to call [`handle_timeout`](Self::handle_timeout). A queue that has become idle has one more
+    /// deadline, at which it frees its buffers. O(log verifications).
+    pub fn next_deadline(&self) -> Option<Monotonic> {
+        self.requests.as_ref()?.next_deadline()
+    }
+
+    /// Ends the waits whose requests have reached their deadlines. A batch that waits for the high
+    /// watermark gets `REQUEST_TIMED_OUT`, and one that waits for its coordinator `NOT_ENOUGH_REPLICAS`.
+    /// To call it early is harmless. O(log batches) for each.
+    ///
+    /// A wait for the host's own write or load ends only with that. A slow disk would otherwise make
+    /// producers without idempotence repeat or lose records.
+    pub fn handle_timeout(&mut self, now: Monotonic) {
+        if let Some(requests) = &mut self.requests {
+            requests.handle_timeout(&mut self.partition.states, now);
+        }
+        self.requests.take_if(|it| it.is_empty() && it.latest_deadline <= now);
+    }
+
+    /// Where `read_committed` consumers stop, in a log that starts at `start_offset`. It passes no
+    /// aborted transaction whose [event](ProducerEvent::Aborted) the host has not taken. O(such events).
+    ///
+    /// # Errors
+    /// [`NotLoaded`](PartitionProducersError::NotLoaded).
+    pub fn last_stable_offset(&self, start_offset: i64) -> Result<i64, PartitionProducersError> {
+        let committed = self.committed().ok_or(PartitionProducersError::NotLoaded)?;
+        let stable = self.partition.states.last_stable_offset(committed, start_offset);
+        let unreported = self.requests.iter().flat_map(|it| &it.aborted);
+        Ok(unreported.map(|it| it.first_offset.max(start_offset)).fold(stable, i64::min))
+    }
+
+    /// As [`PartitionProducers::checkpoint`], with the queue's high watermark. Sync the transaction index
+    /// before you store the bytes. **Retention and compaction must follow
+    /// [the rules for checkpoints](super#checkpoints).**
+    ///
+    /// If the log ends above the high watermark, the result is an earlier checkpoint or `None`, so you may
+    /// have to delete less than you want. [`CheckpointReady`](ProducerEvent::CheckpointReady) then says when
+    /// to call again.
+    #[must_use = "it has no effect until its bytes are stored"]
+    pub fn checkpoint(&mut self) -> Option<(i64, Vec<u8>)> {
+        let committed = self.committed()?;
+        // A load from that checkpoint would never report the transaction again.
+        let unreported = self.requests.as_ref().and_then(|it| it.aborted.front());
+        let committed = unreported.map_or(committed, |it| it.last_offset.min(committed));
+        let checkpoint = self.partition.checkpoint(committed);
+        self.awaited_checkpoint = self.partition.states.kept_checkpoint.as_ref().map(|it| it.0);
+        checkpoint
+    }
+
+    /// As [`PartitionProducers::expire`].
+    pub fn expire(&mut self, now: Timestamp) -> usize {
+        // A client chooses its deadline, which can be weeks away.
+        self.requests.take_if(|it| it.is_empty());
+        self.partition.expire(now)
+    }
+
+    /// Sets the size at which the queue takes no further batch of a client: 16 MiB by default. Below it,
+    /// the queue takes a batch of any size.
+    ///
+    /// A batch counts with its bytes until it is written, and with about 200 until it is committed. It
+    /// keeps the whole buffer of its request in memory, so limit those buffers too.
+    pub fn set_max_bytes(&mut self, max_bytes: usize) {
+        self.max_bytes = max_bytes.max(1);
+    }
+
+    /// As [`PartitionProducers::set_expiration`].
+    ///
+    /// # Errors
+    /// [`ProducerConfigError::OutOfRange`] below a millisecond.
+    pub fn set_expiration(&mut self, expiration: Duration) -> Result<(), ProducerConfigError> {
+        self.partition.set_expiration(expiration)
+    }
+
+    /// As [`PartitionProducers::set_producers_max`].
+    ///
+    /// # Errors
+    /// [`ProducerConfigError::OutOfRange`] for 0.
+    pub fn set_producers_max(&mut self, producers: u32) -> Result<(), ProducerConfigError> {
+        self.partition.set_producers_max(producers)
+    }
+
+    /// As [`PartitionProducers::producers`]: the response to `DescribeProducers`, with the start of each
+    /// open transaction.
+    ///
+    /// # Errors
+    /// [`NotLoaded`](PartitionProducersError::NotLoaded).
+    #[doc(alias = "activeProducers")]
+    pub fn producers(
+        &self,
+    ) -> Result<impl Iterator<Item = (i64, &ProducerEntry)>, PartitionProducersError> {
+        self.partition.producers()
+    }
+
+    /// Returns the gauges, whose bytes include the queue. O(1).
+    pub fn stats(&self) -> ProducerStats {
+        let stats = self.partition.stats();
+        let own_bytes = size_of::<Self>() - size_of::<PartitionProducers>();
+        let requests = self.requests.as_ref();
+        ProducerStats {
+            queued_bytes: requests.map_or(0, |it| it.size_bytes()),
+            bytes: stats.bytes + own_bytes + requests.map_or(0, |it| it.memory_bytes()),
+            ..stats
+        }
+    }
+
+    /// The offset below which the log is stored here and committed. `None` unless it is loaded.
+    fn committed(&self) -> Option<i64> {
+        let end_offset = self.partition.states.map_end_offset();
+        self.partition.is_loaded().then_some(self.high_watermark.min(end_offset))
+    }
+
+    /// Releases what the high watermark has passed.
+    fn commit(&mut self) {
+        let Some(committed) = self.committed() else { return };
+        // Replicas may commit a write before this broker has stored it. Any other offset beyond the log's
+        // end may get another batch here than the one that was committed.
+        let write_end = self.partition.write_end_offset();
+        self.high_watermark = write_end.map_or(committed, |it| it.min(self.high_watermark));
+        self.partition.states.on_high_watermark(committed);
+        if let Some(requests) = &mut self.requests {
+            requests.commit(committed);
+        }
+    }
+
+    /// Ends all that rests on the log, if the partition has just forgotten it. The next load may find
+    /// other batches, and reports the aborted transactions again.
+    fn check_loaded(&mut self) {
+        let _is_busy = self.partition.check_no_write();
+        if !self.partition.is_loaded()
+            && mem::take(&mut self.was_loaded)
+            && let Some(requests) = &mut self.requests
+        {
+            requests.end_epoch();
+            requests.reject_written(UNKNOWN_OUTCOME);
+            requests.aborted.clear();
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! The requests of a queue that is not idle, and their way to a response.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::mem;
+use core::ops::Range;
+
+use bytes::Bytes;
+
+use super::events::{ProduceOptions, ProducerEvent};
+use super::stopped::StoppedProducers;
+use super::uncommitted::Uncommitted;
+use crate::aborted_transaction::AbortedTransaction;
+use crate::error_code::ErrorCode;
+use crate::events::{debug, info};
+use crate::heap;
+use crate::producer::batch::{EndMarker, encode_marker};
+use crate::producer::connection::ClientBatch;
+use crate::producer::notes::Receipt;
+use crate::producer::partition::{STORAGE_ERROR, UNKNOWN_OUTCOME};
+use crate::producer::states::ProducerStates;
+use crate::producer::transaction_support::TransactionSupport;
+use crate::time::Monotonic;
+use crate::transaction_version::TransactionVersion;
+
+/// What a batch counts for the limit besides its bytes.
+const ENTRY_BYTES: usize = 200;
+/// The first version of `Produce` whose clients know `KAFKA_STORAGE_ERROR`.
+const FIRST_VERSION_WITH_STORAGE_ERROR: i16 = 4;
+
+/// Whom to answer, and when.
+#[derive(Debug)]
+pub(super) struct Requester<T> {
+    to: T,
+    pub(super) deadline: Monotonic,
+    /// What it counts for the limit until it is written.
+    size_bytes: usize,
+    waits_for_commit: bool,
+    knows_storage_error: bool,
+}
+
+/// A client's batch that is not decided yet.
+#[derive(Debug)]
+pub(super) struct Batch<T> {
+    pub(super) requester: Requester<T>,
+    pub(super) client: ClientBatch,
+    /// Empty unless the batch is transactional.
+    pub(super) transactional_id: Box<str>,
+    pub(super) support: TransactionSupport,
+}
+
+#[derive(Debug)]
+pub(super) struct Marker<T> {
+    pub(super) requester: Requester<T>,
+    pub(super) bytes: Bytes,
+    pub(super) version: TransactionVersion,
+}
+
+#[derive(Debug)]
+pub(super) enum Waiting<T> {
+    Batch(Batch<T>),
+    Marker(Marker<T>),
+}
+
+/// A batch or a marker in a write.
+#[derive(Debug)]
+pub(super) struct Written<T> {
+    pub(super) requester: Requester<T>,
+    pub(super) offsets: Range<i64>,
+    pub(super) receipt: Receipt,
+    /// Empty once the write has its buffer.
+    pub(super) bytes: Bytes,
+}
+
+/// The events for the host, and the size of the requests that have none yet.
+#[derive(Debug)]
+pub(super) struct Outbox<T> {
+    pub(super) events: VecDeque<ProducerEvent<T>>,
+    unwritten_bytes: usize,
+}
+
+impl<T> Outbox<T> {
+    pub(super) fn reject(&mut self, requester: Requester<T>, mut code: ErrorCode) {
+        if code == STORAGE_ERROR && !requester.knows_storage_error {
+            code = ErrorCode::NotLeaderOrFollower;
+        }
+        self.unwritten_bytes -= requester.size_bytes;
+        self.respond(requester.to, Err(code));
+    }
+
+    fn respond(&mut self, to: T, result: Result<Range<i64>, ErrorCode>) {
+        self.events.push_back(ProducerEvent::Respond(to, result));
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Requests<T> {
+    /// In the order of their arrival.
+    pub(super) waiting: VecDeque<Waiting<T>>,
+    /// Their batches have arrived before all that are in `waiting`.
+    pub(super) stopped: StoppedProducers<T>,
+    pub(super) writing: Vec<Written<T>>,
+    /// Whether the leader epoch of `writing` has ended.
+    pub(super) is_write_outdated: bool,
+    uncommitted: Uncommitted<T>,
+    pub(super) outbox: Outbox<T>,
+    /// Those that the host has not taken yet, in the order of their markers.
+    pub(super) aborted: VecDeque<AbortedTransaction>,
+    pub(super) is_room_awaited: bool,
+    /// That of the latest request. The buffers stay until then, so that a steady load reuses them.
+    pub(super) latest_deadline: Monotonic,
+}
+
+impl<T> Default for Requests<T> {
+    fn default() -> Self {
+        Self {
+            waiting: VecDeque::new(),
+            stopped: StoppedProducers::new(),
+            writing: Vec::new(),
+            is_write_outdated: false,
+            uncommitted: Uncommitted::new(),
+            outbox: Outbox { events: VecDeque::new(), unwritten_bytes: 0 },
+            aborted: VecDeque::new(),
+            is_room_awaited: false,
+            latest_deadline: Monotonic::default(),
+        }
+    }
+}
+
+impl<T> Requests<T> {
+    /// What counts for the limit.
+    pub(super) fn size_bytes(&self) -> usize {
+        self.outbox.unwritten_bytes + self.uncommitted.len() * ENTRY_BYTES
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        heap::array::<Self>(1)
+            + self.outbox.unwritten_bytes
+            + heap::array::<Waiting<T>>(self.waiting.capacity())
+            + self.stopped.heap_bytes()
+            + heap::array::<Written<T>>(self.writing.capacity())
+            + self.uncommitted.heap_bytes()
+            + heap::array::<ProducerEvent<T>>(self.outbox.events.capacity())
+            + heap::array::<AbortedTransaction>(self.aborted.capacity())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        let has_event = !self.outbox.events.is_empty() || !self.aborted.is_empty();
+        self.size_bytes() == 0 && !has_event && !self.is_room_awaited
+    }
+
+    pub(super) fn has_undecided(&self) -> bool {
+        !self.waiting.is_empty() || self.stopped.ready_count() > 0
+    }
+
+    fn admit(&mut self, to: T, bytes: usize, deadline: Monotonic) -> Requester<T> {
+        let size_bytes = ENTRY_BYTES + bytes;
+        self.outbox.unwritten_bytes += size_bytes;
+        self.latest_deadline = deadline;
+        Requester { to, deadline, size_bytes, waits_for_commit: true, knows_storage_error: true }
+    }
+
+    pub(super) fn add_batch(&mut self, to: T, client: ClientBatch, options: &ProduceOptions<'_>) {
+        let &ProduceOptions { version, acks, transactional_id, deadline } = options;
+        let records = client.records();
+        let header = records.header();
+        let transactional_id = match transactional_id {
+            _ if !(-1..=1).contains(&acks) => Err(ErrorCode::InvalidRequiredAcks),
+            _ if !header.is_transactional => Ok(""),
+            None => Err(ErrorCode::TransactionalIdAuthorizationFailed),
+            // Nothing would end the transaction, or hide its records after an abort.
+            Some(_) if header.producer_id < 0 => Err(ErrorCode::InvalidTxnState),
+            Some(id) => Ok(id),
+        };
+        let bytes = records.bytes().len() + transactional_id.map_or(0, str::len);
+        let requester = Requester {
+            waits_for_commit: acks == -1,
+            knows_storage_error: version >= FIRST_VERSION_WITH_STORAGE_ERROR,
+            ..self.admit(to, bytes, deadline)
+        };
+        match transactional_id {
+            Ok(id) => {
+                let support = TransactionSupport::of_produce(version);
+                let batch = Batch { requester, client, transactional_id: id.into(), support };
+                self.waiting.push_back(Waiting::Batch(batch));
+            }
+            Err(code) => self.outbox.reject(requester, code),
+        }
+    }
+
+    pub(super) fn add_marker(
+        &mut self,
+        to: T,
+        (producer_id, producer_epoch): (i64, i16),
+        marker: EndMarker,
+        version: TransactionVersion,
+        deadline: Monotonic,
+    ) {
+        let bytes = encode_marker(0, 0, producer_id, producer_epoch, marker);
+        let requester = self.admit(to, bytes.len(), deadline);
+        // It would be stored as a control batch that ends nothing.
+        if producer_id < 0 {
+            return self.outbox.reject(requester, ErrorCode::InvalidRecord);
+        }
+        let bytes = Bytes::copy_from_slice(&bytes);
+        self.waiting.push_back(Waiting::Marker(Marker { requester, bytes, version }));
+    }
+
+    pub(super) fn reject_undecided(&mut self, code: ErrorCode) {
+        while let Some(line) = self.stopped.pop_ready() {
+            line.batches.into_iter().for_each(|it| self.outbox.reject(it.requester, code));
+        }
+        for waiting in self.waiting.drain(..) {
+            let (Waiting::Batch(Batch { requester, .. })
+            | Waiting::Marker(Marker { requester, .. })) = waiting;
+            self.outbox.reject(requester, code);
+        }
+    }
+
+    /// Ends the verification that a producer waits for.
+    pub(super) fn end_verification(
+        &mut self,
+        producer_id: i64,
+        outcome: Result<(), ErrorCode>,
+        states: &mut ProducerStates,
+    ) {
+        let Some(mut line) = self.stopped.take_verifying(producer_id) else { return };
+        if let Err(code) = outcome
+            && let Some(guard) = line.guard.take()
+            && let Some(batch) = line.batches.pop_front()
+        {
+            // The code 0 would acknowledge a batch that is not stored.
+            let code = if code == ErrorCode::None { ErrorCode::UnknownServerError } else { code };
+            info!(producer_id, %code, "a transaction is not verified");
+            states.fail_verification(producer_id, guard, code);
+            self.outbox.reject(batch.requester, batch.support.produce_error(code));
+        }
+        self.stopped.push_ready(line);
+    }
+
+    /// Lets a stored batch, or a duplicate of one, wait for the high watermark.
+    pub(super) fn hold(&mut self, requester: Requester<T>, offsets: Range<i64>, receipt: Receipt) {
+        let Requester { to, deadline, size_bytes, waits_for_commit, .. } = requester;
+        self.outbox.unwritten_bytes -= size_bytes;
+        if waits_for_commit {
+            return self.uncommitted.insert(Some(to), offsets, receipt, deadline);
+        }
+        self.outbox.respond(to, Ok(offsets.clone()));
+        // A truncation can still remove the batch, which the next one must not overtake then.
+        if receipt.ends_note() {
+            self.uncommitted.insert(None, offsets, receipt, deadline);
+        }
+    }
+
+    pub(super) fn hold_written(&mut self) {
+        // The high watermark of another epoch can pass these offsets after a truncation.
+        if self.is_write_outdated {
+            return self.reject_written(UNKNOWN_OUTCOME);
+        }
+        let mut writing = mem::take(&mut self.writing);
+        writing.drain(..).for_each(|it| self.hold(it.requester, it.offsets, it.receipt));
+        self.writing = writing;
+    }
+
+    pub(super) fn reject_written(&mut self, code: ErrorCode) {
+        self.writing.drain(..).for_each(|it| self.outbox.reject(it.requester, code));
+    }
+
+    pub(super) fn commit(&mut self, committed: i64) {
+        while let Some(held) = self.uncommitted.pop_below(committed) {
+            held.receipt.confirm();
+            if let Some(to) = held.to {
+                self.outbox.respond(to, Ok(held.offsets));
+            }
+        }
+    }
+
+    /// Ends what holds for only one leader epoch of one log.
+    pub(super) fn end_epoch(&mut self) {
+        self.is_write_outdated = true;
+        while let Some(held) = self.uncommitted.pop_below(i64::MAX) {
+            if let Some(to) = held.to {
+                self.outbox.respond(to, Err(UNKNOWN_OUTCOME));
+            }
+        }
+        self.stopped.forget_verifications();
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Monotonic> {
+        let waits =
+            self.uncommitted.next_deadline().into_iter().chain(self.stopped.next_deadline());
+        waits.min().or_else(|| self.is_empty().then_some(self.latest_deadline))
+    }
+
+    pub(super) fn handle_timeout(&mut self, states: &mut ProducerStates, now: Monotonic) {
+        while let Some(producer_id) = self.stopped.next_due(now) {
+            self.end_verification(producer_id, Err(ErrorCode::NetworkException), states);
+        }
+        while let Some(held) = self.uncommitted.pop_due(now) {
+            debug!(offset = held.offsets.start, "a batch is not committed at its deadline");
+            if let Some(to) = held.to {
+                self.outbox.respond(to, Err(UNKNOWN_OUTCOME));
+            }
+        }
+    }
+
+    /// Aborted transactions come first, since they hold back the last stable offset and checkpoints.
+    pub(super) fn next_event(&mut self, max_bytes: usize) -> Option<ProducerEvent<T>> {
+        let aborted = self.aborted.pop_front().map(ProducerEvent::Aborted);
+        aborted.or_else(|| self.outbox.events.pop_front()).or_else(|| {
+            let has_room = self.size_bytes() < max_bytes;
+            (has_room && mem::take(&mut self.is_room_awaited)).then_some(ProducerEvent::Room)
+        })
+    }
+}

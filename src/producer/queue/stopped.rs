@@ -1,0 +1,116 @@
+//! The producers whose next batch waits for its coordinator, or for the end of a write. A write looks
+//! only at those that may go on.
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::sync::Arc;
+
+use super::events::VerificationRequest;
+use super::requests::Batch;
+use crate::heap;
+use crate::producer::verification::Guard;
+use crate::time::Monotonic;
+
+/// The batches of one producer, which stay in their order.
+#[derive(Debug)]
+pub(super) struct Line<T> {
+    pub(super) producer_id: i64,
+    pub(super) batches: VecDeque<Batch<T>>,
+    /// That of the first batch. It counts only once the coordinator has agreed.
+    pub(super) guard: Option<Guard>,
+    /// The ticket and the deadline of the open request to the coordinator.
+    request: Option<(Arc<()>, Monotonic)>,
+}
+
+impl<T> Line<T> {
+    pub(super) const fn new(producer_id: i64) -> Self {
+        Self { producer_id, batches: VecDeque::new(), guard: None, request: None }
+    }
+}
+
+/// Each line has a batch, and is in either `ready` or `deadlines`.
+#[derive(Debug)]
+pub(super) struct StoppedProducers<T> {
+    lines: BTreeMap<i64, Line<T>>,
+    /// The producers that the next write looks at.
+    ready: VecDeque<i64>,
+    deadlines: BTreeSet<(Monotonic, i64)>,
+}
+
+impl<T> StoppedProducers<T> {
+    pub(super) const fn new() -> Self {
+        Self { lines: BTreeMap::new(), ready: VecDeque::new(), deadlines: BTreeSet::new() }
+    }
+
+    /// Without the batches beyond the least capacity of a line.
+    pub(super) fn heap_bytes(&self) -> usize {
+        let line = heap::tree_entry::<(i64, Line<T>)>() + heap::array::<Batch<T>>(4);
+        self.lines.len() * line
+            + heap::array::<i64>(self.ready.capacity())
+            + self.deadlines.len() * heap::tree_entry::<(Monotonic, i64)>()
+    }
+
+    pub(super) fn batches_mut(&mut self, producer_id: i64) -> Option<&mut VecDeque<Batch<T>>> {
+        self.lines.get_mut(&producer_id).map(|it| &mut it.batches)
+    }
+
+    pub(super) fn ready_count(&self) -> usize {
+        self.ready.len()
+    }
+
+    pub(super) fn push_ready(&mut self, line: Line<T>) {
+        if !line.batches.is_empty() {
+            self.ready.push_back(line.producer_id);
+            self.lines.insert(line.producer_id, line);
+        }
+    }
+
+    pub(super) fn pop_ready(&mut self) -> Option<Line<T>> {
+        self.lines.remove(&self.ready.pop_front()?)
+    }
+
+    /// Lets a line wait for its coordinator, and returns the request.
+    pub(super) fn push_verifying(&mut self, mut line: Line<T>) -> Option<VerificationRequest> {
+        let (producer_id, first) = (line.producer_id, line.batches.front()?);
+        let request = VerificationRequest {
+            transactional_id: (*first.transactional_id).into(),
+            producer_id,
+            producer_epoch: first.client.records().header().producer_epoch,
+            is_verify_only: !first.support.adds_partitions(),
+            ticket: Arc::new(()),
+        };
+        let deadline = first.requester.deadline;
+        line.request = Some((Arc::clone(&request.ticket), deadline));
+        self.deadlines.insert((deadline, producer_id));
+        self.lines.insert(producer_id, line);
+        Some(request)
+    }
+
+    /// Whether this is the open request of its producer. The response to an earlier one may be from
+    /// before the end of its transaction.
+    pub(super) fn awaits(&self, request: &VerificationRequest) -> bool {
+        let open = self.lines.get(&request.producer_id).and_then(|it| it.request.as_ref());
+        open.is_some_and(|(ticket, _)| Arc::ptr_eq(ticket, &request.ticket))
+    }
+
+    pub(super) fn take_verifying(&mut self, producer_id: i64) -> Option<Line<T>> {
+        let (_, deadline) = self.lines.get_mut(&producer_id)?.request.take()?;
+        self.deadlines.remove(&(deadline, producer_id));
+        self.lines.remove(&producer_id)
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Monotonic> {
+        self.deadlines.first().map(|it| it.0)
+    }
+
+    /// A producer whose coordinator has not responded in time.
+    pub(super) fn next_due(&self, now: Monotonic) -> Option<i64> {
+        self.deadlines.first().filter(|it| it.0 <= now).map(|it| it.1)
+    }
+
+    /// Makes each producer ask again. A load repeats the numbers of guards, so an old one could pass for that
+    /// of another verification.
+    pub(super) fn forget_verifications(&mut self) {
+        self.lines.values_mut().for_each(|it| (it.guard, it.request) = (None, None));
+        self.ready.extend(core::mem::take(&mut self.deadlines).into_iter().map(|it| it.1));
+    }
+}
