@@ -27,6 +27,7 @@ trait Log {
 type Read = Result<Fetched, ErrorCode>;
 
 struct Fetched {
+    log_end_offset: i64,
     high_watermark: i64,
     last_stable_offset: i64,
     log_start_offset: i64,
@@ -82,12 +83,14 @@ fn poll<L: Log>(
             log.read(request, params, size == 0)
         });
         reads.push(match &result {
-            Ok(Fetched { high_watermark, log_start_offset, diverging_epoch, records, .. }) => {
+            Ok(found @ Fetched { high_watermark, log_start_offset, records, .. }) => {
                 size += records.len();
                 let read = PartitionRead::new(it.slot, *high_watermark, *log_start_offset);
-                if diverging_epoch.is_some() {
+                // A follower also reads the records above the high watermark.
+                let end = if request.replica_id < 0 { *high_watermark } else { found.log_end_offset };
+                if found.diverging_epoch.is_some() {
                     read.with_diverging_epoch()
-                } else if records.is_empty() && it.params.fetch_offset < *high_watermark {
+                } else if records.is_empty() && it.params.fetch_offset < end {
                     // A byte limit, an open transaction or slow storage has withheld the records.
                     read.with_revisit()
                 } else {

@@ -1,6 +1,7 @@
 //! Runs the code of `docs/modules/fetch.md` for a fetcher, on slow storage that fails, with
 //! retention, slow loads, restarts and lost responses. The topic is deleted and created again, and
-//! the broker and the fetcher each learn of that in their own time.
+//! the broker and the fetcher each learn of that in their own time. The fetcher is a consumer or a
+//! follower, and the cache tracks changes or does not.
 
 include!("host.rs");
 
@@ -31,6 +32,8 @@ struct Partition {
     generation: u128,
     start: i64,
     end: i64,
+    /// How many records at the end are above the high watermark.
+    unreplicated: i64,
     storage: Storage,
     /// The first offset of an open transaction.
     unstable: Option<i64>,
@@ -38,7 +41,31 @@ struct Partition {
 
 impl Partition {
     const fn new(generation: u128) -> Self {
-        Self { generation, start: 0, end: 0, storage: Storage::Ready, unstable: None }
+        Self {
+            generation,
+            start: 0,
+            end: 0,
+            unreplicated: 0,
+            storage: Storage::Ready,
+            unstable: None,
+        }
+    }
+
+    const fn high_watermark(&self) -> i64 {
+        self.end - self.unreplicated
+    }
+
+    fn last_stable_offset(&self) -> i64 {
+        self.unstable.unwrap_or_else(|| self.high_watermark())
+    }
+
+    /// Where the reads of a fetcher end.
+    fn readable_end(&self, replica_id: i32, read_committed: bool) -> i64 {
+        match (replica_id, read_committed) {
+            (0.., _) => self.end,
+            (_, false) => self.high_watermark(),
+            (_, true) => self.last_stable_offset(),
+        }
     }
 }
 
@@ -64,12 +91,12 @@ impl Log for Partition {
             Storage::Ready if diverging_epoch.is_some() => 0,
             Storage::Ready => (max_bytes / RECORD_BYTES).max(is_first.into()),
         };
-        let last_stable_offset = self.unstable.unwrap_or(self.end);
-        let end = if request.read_committed { last_stable_offset } else { self.end };
+        let end = self.readable_end(request.replica_id, request.read_committed);
         let records = (offset..end).take(count).flat_map(|it| record(self.generation, it));
         Ok(Fetched {
-            high_watermark: self.end,
-            last_stable_offset,
+            log_end_offset: self.end,
+            high_watermark: self.high_watermark(),
+            last_stable_offset: self.last_stable_offset(),
             log_start_offset: self.start,
             aborted_transactions: Vec::new(),
             diverging_epoch,
@@ -80,10 +107,42 @@ impl Log for Partition {
 }
 
 struct Broker {
+    config: CacheConfig,
     cache: FetchCache,
+    /// The logs as they were when their changes were last marked.
+    marked: Option<[Partition; PARTITIONS]>,
     /// `None` while the topic is deleted, or the broker does not know the new one yet.
     logs: Option<[Partition; PARTITIONS]>,
     waiting: Option<(Request, FetchContext)>,
+}
+
+impl Broker {
+    fn new(tracking: ChangeTracking) -> Self {
+        let config = CacheConfig::default().with_change_tracking(tracking);
+        let logs = Some([Partition::new(1); PARTITIONS]);
+        Self { cache: FetchCache::new(config.clone()), config, marked: logs, logs, waiting: None }
+    }
+
+    /// Marks what has changed since the last call, as the docs of `fetch` list it.
+    fn mark_changes(&mut self) {
+        let marked = std::mem::replace(&mut self.marked, self.logs);
+        for index in 0..PARTITIONS {
+            let [old, new] = [marked, self.logs].map(|logs| logs.map(|it| it[index]));
+            let differs =
+                |value: fn(&Partition) -> i64| old.as_ref().map(value) != new.as_ref().map(value);
+            for (has_changed, change) in [
+                (differs(|it| it.generation as i64), Change::Metadata),
+                (differs(|it| it.end), Change::Appended),
+                (differs(Partition::high_watermark), Change::HighWatermark),
+                (differs(Partition::last_stable_offset), Change::LastStableOffset),
+                (differs(|it| it.start), Change::LogStartOffset),
+            ] {
+                for log in old.iter().chain(&new).filter(|_| has_changed) {
+                    self.cache.mark(log.topic_id(), TOPIC, index as i32, change, |_| {});
+                }
+            }
+        }
+    }
 }
 
 struct Fetcher {
@@ -115,10 +174,11 @@ struct Run {
 impl Run {
     fn new(seed: u64, version: i16) -> Self {
         let mut random = SeededRandom::new(seed);
+        let replica_id = [-1, -1, 2][random.random_range(0..3)];
         let fetcher = Fetcher {
             version,
-            replica_id: [-1, -1, 2][random.random_range(0..3)],
-            read_committed: random.random_ratio(1, 3),
+            replica_id,
+            read_committed: replica_id < 0 && random.random_ratio(1, 3),
             min_bytes: 1,
             max_bytes: [1, 6 * RECORD_BYTES, 1 << 20][random.random_range(0..3)],
             session: FetcherSession::new(seed),
@@ -127,8 +187,8 @@ impl Run {
             is_paused: [false; PARTITIONS],
             has_diverged: [false; PARTITIONS],
         };
-        let cache = FetchCache::new(CacheConfig::default());
-        let broker = Broker { cache, logs: Some([Partition::new(1); PARTITIONS]), waiting: None };
+        let broker =
+            Broker::new([ChangeTracking::Off, ChangeTracking::On][random.random_range(0..2)]);
         let now = Monotonic::from_millis(0);
         Self { broker, fetcher, generation: 1, errors: Vec::new(), random, now }
     }
@@ -138,18 +198,22 @@ impl Run {
         let index = random.random_range(0..PARTITIONS);
         let log = self.broker.logs.as_mut().map(|it| &mut it[index]);
         match (random.random_range(0..30), log) {
-            (0..4, Some(log)) => log.end += random.random_range(0..20),
+            (0..4, Some(log)) => {
+                let records = random.random_range(0..20);
+                log.end += records;
+                log.unreplicated = random.random_range(0..=log.unreplicated + records);
+            }
             (4 | 5, Some(log)) => log.storage = Storage::Ready,
             (6, Some(log)) => {
                 log.storage = [Storage::Slow, Storage::Failing][random.random_range(0..2)];
             }
-            (7, Some(log)) => log.start = log.end,
+            (7, Some(log)) => log.start = log.high_watermark(),
             (8, Some(_)) => self.delete_topic(),
             (0..9, None) => self.create_topic(),
             (9, _) => self.fetcher.is_paused[index] = random.random_ratio(1, 3),
             (10, _) => self.restart(),
             (11 | 12, _) if self.broker.waiting.is_none() => self.refresh_metadata(),
-            (14, Some(log)) => log.unstable = log.unstable.xor(Some(log.end)),
+            (14, Some(log)) => log.unstable = log.unstable.xor(Some(log.high_watermark())),
             (15, _) => self.fetcher.has_diverged[index] = self.fetcher.replica_id >= 0,
             (choice, _) => self.fetch(choice == 13),
         }
@@ -172,7 +236,7 @@ impl Run {
     }
 
     fn restart(&mut self) {
-        self.broker.cache = FetchCache::new(CacheConfig::default());
+        self.broker.cache = FetchCache::new(self.broker.config.clone());
         self.broker.logs.iter_mut().flatten().for_each(|log| log.storage = Storage::Slow);
         if self.broker.waiting.take().is_some() {
             self.fetcher.session.handle_error();
@@ -182,7 +246,8 @@ impl Run {
     /// Sends a request unless one is waiting, and lets the broker poll it.
     fn fetch(&mut self, is_response_lost: bool) {
         self.now = self.now.saturating_add(MAX_WAIT_MS / 2);
-        let Broker { cache, logs, waiting } = &mut self.broker;
+        self.broker.mark_changes();
+        let Broker { cache, logs, waiting, .. } = &mut self.broker;
         let (request, context) = waiting.take().unwrap_or_else(|| {
             let request = self.fetcher.request(self.now);
             let names =
@@ -314,7 +379,9 @@ fn the_guides_host_delivers_each_record_once_and_gets_no_warning() {
             run.drain();
         });
         assert_eq!(warnings, [""; 0], "seed {seed}");
-        assert_eq!(run.fetcher.offsets, run.broker.logs.unwrap().map(|it| it.end), "seed {seed}");
+        let ends =
+            run.broker.logs.unwrap().map(|it| it.readable_end(run.fetcher.replica_id, false));
+        assert_eq!(run.fetcher.offsets, ends, "seed {seed}");
         assert_eq!(run.fetcher.has_diverged, [false; PARTITIONS], "seed {seed}");
         assert_eq!(run.fetcher.session.stats().invalid_responses, 0, "seed {seed}");
     }
@@ -356,5 +423,21 @@ fn the_guides_host_waits_for_min_bytes_only_until_a_limit_keeps_a_record_out() {
         run.broker.logs.as_mut().unwrap()[0].end = backlog;
         run.fetch(false);
         assert_eq!(run.fetcher.offsets, [consumed, 0, 0]);
+    }
+}
+
+/// The high watermark cannot move before the follower has the records.
+#[test]
+fn the_guides_host_gives_a_follower_the_records_that_a_byte_limit_has_withheld() {
+    for tracking in [ChangeTracking::Off, ChangeTracking::On] {
+        let mut run = Run::new(0, 13);
+        run.broker = Broker::new(tracking);
+        run.fetcher = Fetcher { replica_id: 2, read_committed: false, max_bytes: 1, ..run.fetcher };
+        run.drain();
+        for log in &mut run.broker.logs.as_mut().unwrap()[..2] {
+            (log.end, log.unreplicated) = (1, 1);
+        }
+        run.drain();
+        assert_eq!(run.fetcher.offsets, [1, 1, 0], "{tracking:?}");
     }
 }
