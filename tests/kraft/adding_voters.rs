@@ -2,14 +2,16 @@
 
 use crate::nodes::{endpoints, key, key_with_directory, listener};
 use crate::quorum::{
-    CHECK_QUORUM_MS, CLUSTER, Quorum, REQUEST_TIMEOUT_MS, SUPPORTS_ALL_VERSIONS, add_voter,
+    CHECK_QUORUM_MS, CLUSTER, FETCH_TIMEOUT_MS, Quorum, REQUEST_TIMEOUT_MS, SUPPORTS_ALL_VERSIONS,
+    add_voter,
 };
+use kafka_coordination::kraft::DescribeVersion;
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter};
 use kafka_coordination::kraft::voter_changes::{
     ChangeConfig, Connection, ProbeOutcome, VoterChanges,
 };
 use kafka_coordination::kraft::voters::{Endpoint, Endpoints, KRaftVersion, SupportedVersions};
-use kafka_coordination::{ErrorCode, Monotonic};
+use kafka_coordination::{ErrorCode, Monotonic, Timestamp};
 
 /// The leader of voters 1 and 2, which has committed its epoch. Observer 3 has caught up.
 fn with_observer() -> Quorum {
@@ -270,4 +272,42 @@ fn a_default_listener_in_lower_case_is_found_in_either_case() {
         assert_eq!(quorum.error_code(request), None, "{name}");
         assert_eq!(quorum.api_versions_requests[0].endpoint, endpoint);
     }
+}
+
+/// The leader appends a record in each step. Observer 3 acknowledges each record `lag` steps later.
+fn replicate_with_lag(quorum: &mut Quorum, steps: i64, step_ms: i64, lag: i64) {
+    for _ in 0..steps {
+        let offset = quorum.end_offset;
+        quorum.log.on_data(offset, offset).unwrap();
+        (quorum.end_offset, quorum.next_offset) = (offset + 1, offset + 1);
+        quorum.leader.appended(offset + 1, quorum.log.voters()).unwrap();
+        quorum.advance(step_ms);
+        quorum.catch_up(key(2));
+        quorum.fetch(key(3), (offset + 1 - lag).max(0));
+    }
+}
+
+#[test]
+fn a_replica_that_is_always_some_records_behind_is_added() {
+    let mut quorum = Quorum::caught_up([1, 2]);
+    replicate_with_lag(&mut quorum, 1_000, 1, 2);
+    let wall_ms = 5_000_000;
+    let time = Timestamp::from_millis(wall_ms);
+    let description = quorum.leader.describe_quorum(DescribeVersion::V2, quorum.now, time);
+    let caught_up_ms = description.observers[0].last_caught_up_timestamp;
+    assert!((wall_ms - 4..=wall_ms - 2).contains(&caught_up_ms), "{caught_up_ms}");
+
+    quorum.add_replica(key(3));
+    assert_eq!(quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS), Connection::Free);
+    assert_eq!(quorum.voter_ids(), [1, 2, 3]);
+}
+
+#[test]
+fn a_replica_has_caught_up_once_it_lags_by_at_most_the_fetch_timeout() {
+    let mut quorum = Quorum::caught_up([1, 2]);
+    let step_ms = i64::from(FETCH_TIMEOUT_MS) / 10;
+    replicate_with_lag(&mut quorum, 100, step_ms, 11);
+    assert!(!quorum.leader.is_caught_up(&key(3), quorum.now));
+    replicate_with_lag(&mut quorum, 22, step_ms, 10);
+    assert!(quorum.leader.is_caught_up(&key(3), quorum.now));
 }

@@ -2,7 +2,8 @@
 //! snapshot.
 
 use crate::events::events;
-use crate::nodes::{voter, voters};
+use crate::nodes::{key, key_with_directory, voter, voters};
+use crate::quorum::control_log;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{
     ControlBatch, ControlLog, ControlLogError, ControlRecord, ControlRecordType, LeaderChange,
@@ -161,5 +162,16 @@ fn voters_that_may_not_overlap_the_previous_ones_of_the_log_cause_a_warning() {
         });
         assert_eq!(logged.len(), usize::from(is_warned), "{previous_offset} {next_ids:?}");
         assert!(logged.iter().all(|it| it.starts_with("WARN") && it.contains("offset=5")));
+    }
+}
+
+#[test]
+fn a_removed_voter_may_start_an_election_until_it_knows_that_its_removal_is_committed() {
+    let log = control_log(&[(2, voters([1, 2, 3])), (5, voters([1, 2]))]);
+    for committed_offset in 0..=6 {
+        let may_start = |key| log.may_start_election(&key, committed_offset);
+        assert_eq!(may_start(key(3)), committed_offset <= 5);
+        assert!(may_start(key(1)) && !may_start(key(4)));
+        assert!(!may_start(key_with_directory(1, 99)) && !may_start(key_with_directory(3, 99)));
     }
 }

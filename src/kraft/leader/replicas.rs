@@ -17,6 +17,9 @@ pub struct ReplicaState {
     pub(super) last_fetch: Option<Monotonic>,
     pub(super) leader_end_at_last_fetch: Option<i64>,
     pub(super) last_caught_up: Option<Monotonic>,
+    /// The leader's log end offset at an earlier fetch, and the time of that fetch. It stays until the
+    /// replica reaches it, or for a fetch timeout.
+    catch_up_target: Option<(i64, Monotonic)>,
     pub(super) has_acknowledged: bool,
 }
 
@@ -30,6 +33,7 @@ impl ReplicaState {
             last_fetch: None,
             leader_end_at_last_fetch: None,
             last_caught_up: None,
+            catch_up_target: None,
             has_acknowledged: false,
         }
     }
@@ -61,7 +65,12 @@ impl ReplicaState {
         self.leader_end_at_last_fetch
     }
 
-    /// The last time when the replica was caught up with the leader.
+    /// The last time when the replica was caught up with the leader: it has the records that the leader
+    /// had then.
+    ///
+    /// Deviation: Kafka counts only the leader's log end offset at the replica's current or previous
+    /// fetch. A Raft with several appends in flight never reaches that under steady load. So an end that
+    /// the leader had at an earlier fetch counts too, if the replica reaches it within the fetch timeout.
     pub const fn last_caught_up(&self) -> Option<Monotonic> {
         self.last_caught_up
     }
@@ -73,7 +82,13 @@ impl ReplicaState {
     }
 
     /// Records a fetch from `offset`. `leader_end` is the leader's log end offset.
-    pub(super) fn record_fetch(&mut self, offset: i64, leader_end: Option<i64>, now: Monotonic) {
+    pub(super) fn record_fetch(
+        &mut self,
+        offset: i64,
+        leader_end: Option<i64>,
+        fetch_timeout_ms: i64,
+        now: Monotonic,
+    ) {
         if let Some(leader_end) = leader_end {
             // Caught up: at the leader's log end offset, now or as of the previous fetch.
             let has_reached = |end: i64| end > 0 && offset >= end;
@@ -81,6 +96,15 @@ impl ReplicaState {
                 self.last_caught_up = self.last_caught_up.max(Some(now));
             } else if self.leader_end_at_last_fetch.is_some_and(has_reached) {
                 self.last_caught_up = self.last_caught_up.max(self.last_fetch);
+            }
+            // With several appends in flight, a replica under steady load reaches neither.
+            match self.catch_up_target.filter(|&(_, at)| now.millis_since(at) <= fetch_timeout_ms) {
+                Some((end, _)) if offset < end => {}
+                target => {
+                    let reached_at = target.filter(|&(end, _)| has_reached(end)).map(|(_, at)| at);
+                    self.last_caught_up = self.last_caught_up.max(reached_at);
+                    self.catch_up_target = Some((leader_end, now));
+                }
             }
             self.leader_end_at_last_fetch = Some(leader_end);
         }
@@ -291,7 +315,7 @@ mod tests {
     fn fetch(observers: &mut Observers, id: i32, now: i64) {
         let key = ReplicaKey::without_directory(id);
         if let Some(state) = observers.try_get_or_insert(key, at(now)) {
-            state.record_fetch(7, None, at(now));
+            state.record_fetch(7, None, 0, at(now));
         }
     }
 

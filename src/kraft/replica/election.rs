@@ -112,7 +112,8 @@ impl Replica {
         // Any other replica does not flush the records that it fetches.
         let local = self.config.quorum.local_key().filter(|_| self.config.can_become_voter);
         local.is_some_and(|local| {
-            self.control_log.has_uncommitted_removal(&local, self.log.committed_offset())
+            self.is_observer()
+                && self.control_log.may_start_election(&local, self.log.committed_offset())
         })
     }
 

@@ -2,8 +2,8 @@ use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogVoters};
 use kafka_coordination::kraft::message::{AddVoter, RemoveVoter, UpdateVoter};
 use kafka_coordination::kraft::voter_changes::*;
 use kafka_coordination::kraft::voters::{Endpoint, ReplicaKey, VoterNode};
-use kafka_coordination::kraft::CurrentLeader;
-use kafka_coordination::{Monotonic, RequestId};
+use kafka_coordination::kraft::{CurrentLeader, DescribeVersion, QuorumDescription};
+use kafka_coordination::{Monotonic, RequestId, Timestamp};
 
 /// Your Raft. It counts majorities over `log().voters()`, which change at the append.
 trait Raft {
@@ -16,6 +16,11 @@ trait Raft {
     fn respond(&mut self, to: RequestId, result: ChangeResult, leader: Option<CurrentLeader>);
     /// Steps down, and passes in `Event::Deposed`.
     fn resign(&mut self);
+
+    /// Ask this before each election. `committed` is the end of what this node knows to be committed.
+    fn may_stand(&self, local: &ReplicaKey, committed: i64) -> bool {
+        self.log().may_start_election(local, committed)
+    }
 }
 
 type ChangeResult = Result<(), ChangeError>;
@@ -98,5 +103,10 @@ impl Leading {
                 ChangeEffect::Resign => raft.resign(),
             }
         }
+    }
+
+    /// The response to `DescribeQuorum`. `time` is the wall time at `now`.
+    fn describe(&self, version: DescribeVersion, now: Monotonic, time: Timestamp) -> QuorumDescription {
+        self.leader.describe_quorum(version, now, time)
     }
 }

@@ -7,12 +7,12 @@ use crate::events::without_host_mistakes;
 use crate::nodes::{key, listener, voter, voters};
 use crate::quorum::{CLUSTER, SUPPORTS_ALL_VERSIONS, add_voter, control_log, update_voter};
 use crate::seed::exact_seeds;
-use kafka_coordination::kraft::CurrentLeader;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord};
 use kafka_coordination::kraft::message::{AddVoter, RemoveVoter, UpdateVoter};
 use kafka_coordination::kraft::voter_changes::{ChangeConfig, ProbeId};
 use kafka_coordination::kraft::voters::{Endpoint, Endpoints, VoterNode};
-use kafka_coordination::{Monotonic, RequestId};
+use kafka_coordination::kraft::{CurrentLeader, DescribeVersion};
+use kafka_coordination::{Monotonic, RequestId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
@@ -196,10 +196,10 @@ impl Cluster {
     /// As in Raft, a node whose removal may not be committed is a candidate too.
     fn elect(&mut self, candidate: usize) {
         let node = &self.nodes[candidate];
-        let sets: Vec<_> = node.log.voter_sets().collect();
-        let was_voter = sets.iter().rev().take(2).any(|(_, it)| it.get(id(candidate)).is_some());
         let is_removed = !node.has_voter(candidate);
-        if !was_voter || is_removed && node.has_committed_voters(self.committed.len()) {
+        // A node may know less than is committed, as after a restart.
+        let known = self.choices.pick(&[self.committed.len(), node.committed, 0]);
+        if !node.may_stand(&key(id(candidate)), offset(known)) {
             return;
         }
         let (epoch, mut votes) = (node.epoch + 1, Vec::new());
@@ -277,6 +277,7 @@ impl Cluster {
             self.commit(leader);
         }
         leading.handle(&mut self.nodes[leader], event, self.now).unwrap();
+        self.check_description(leader, &leading);
         if !is_deposed {
             // An append that changes the voters can commit records too.
             self.commit(leader);
@@ -294,6 +295,17 @@ impl Cluster {
                 self.reached.insert("resigned");
                 self.handle(leader, Event::Deposed);
             }
+        }
+    }
+
+    fn check_description(&self, leader: usize, leading: &Leading) {
+        let node = &self.nodes[leader];
+        let described = leading.describe(DescribeVersion::V2, self.now, Timestamp::from_millis(0));
+        assert!(described.voters.iter().map(|it| it.replica_id).eq(node.log.voters().ids()));
+        for replica in described.voters.iter().chain(&described.observers) {
+            let other = usize::try_from(replica.replica_id).unwrap();
+            let end = if other == leader { node.entries.len() } else { node.matched[other] };
+            assert_eq!(replica.log_end_offset.max(0), offset(end), "the end of {other}");
         }
     }
 
