@@ -18,6 +18,8 @@ const GROUPS: [Name; 4] = ["", "a", "g", "h"];
 struct Lookup {
     hash: Option<i64>,
     brokers: Vec<i32>,
+    /// The offset of the image.
+    offset: i64,
 }
 
 #[derive(Default)]
@@ -25,13 +27,15 @@ struct Model {
     /// The topics of each group, in Java's order.
     groups: BTreeMap<Name, Vec<Name>>,
     cache: BTreeMap<Name, Lookup>,
-    /// The offset of the last update's image.
+    /// The offset up to which changes were reported.
     offset: Option<i64>,
     computed_hashes: u64,
-    /// For each group, the offset of the last update when that or a subscription last changed its topics.
-    changed_at: BTreeMap<Name, Option<i64>>,
-    /// The offset of each image in which a topic was looked up, since all hashes were last removed.
-    looked_up_at: BTreeSet<i64>,
+    /// The highest offset of an update or of a hash, since all hashes were last removed.
+    newest: Option<i64>,
+    /// For each group, the offset below which an image may lack a change of its topics.
+    oldest: BTreeMap<Name, Option<i64>>,
+    /// The hash of each group since its last change, and the offset of the image.
+    hashes: BTreeMap<Name, (i64, i64)>,
 }
 
 impl Model {
@@ -52,7 +56,7 @@ impl Model {
         sort_names(&mut topics);
         topics.dedup();
         if topics != self.topics(group) {
-            self.changed_at.insert(group, self.offset);
+            self.change(group);
         }
         let old_topics = self.groups.insert(group, topics).unwrap_or_default();
         self.groups.retain(|_, topics| !topics.is_empty());
@@ -64,43 +68,54 @@ impl Model {
         }
     }
 
-    /// An image may lack a change of the group's topics if it is older than their last change. It may
-    /// also if it is older than a cached image whose changes have not been reported yet.
-    fn may_lack_a_change(&self, group: &str, image: &HostImage) -> bool {
-        let is_before_change =
-            self.changed_at.get(group).is_some_and(|&it| Some(image.offset) < it);
-        let is_unreported = |&offset: &i64| Some(offset) > self.offset && offset > image.offset;
-        is_before_change || self.looked_up_at.iter().any(is_unreported)
+    fn change(&mut self, group: Name) {
+        self.oldest.insert(group, self.newest);
+        self.hashes.remove(group);
+    }
+
+    /// Whether what was cached from one image holds for another.
+    fn are_alike(&self, one: i64, other: i64) -> bool {
+        one == other || Some(one.max(other)) <= self.offset
     }
 
     /// Returns the hash, and the number of topics that had to be looked up.
-    fn metadata_hash(&mut self, group: &str, image: &HostImage) -> (i64, usize) {
-        if self.groups.contains_key(group) && self.may_lack_a_change(group, image) {
+    fn metadata_hash(&mut self, group: Name, image: &HostImage) -> (i64, usize) {
+        let offset = image.offset;
+        if !self.groups.contains_key(group) {
+            return (0, 0);
+        }
+        if Some(offset) < self.oldest.get(group).copied().flatten() {
             return (RESERVED_HASH, 0);
         }
-        let (mut hashes, mut lookups) = (Vec::new(), 0);
+        if Some(offset) > self.offset {
+            self.oldest.insert(group, Some(offset));
+            self.newest = self.newest.max(Some(offset));
+        }
+        if let Some(&(hash, _)) = self.hashes.get(group).filter(|it| self.are_alike(it.1, offset)) {
+            return (hash, 0);
+        }
+        let mut lookups = 0;
         for name in self.topics(group) {
-            if let Some(lookup) = self.cache.get(name) {
-                hashes.extend(lookup.hash);
-                continue;
-            }
-            lookups += 1;
-            self.looked_up_at.insert(image.offset);
-            let hash = reference::topic_hash(image, name);
-            hashes.extend(hash);
-            self.computed_hashes += u64::from(hash.is_some());
-            if self.offset.is_none_or(|offset| offset <= image.offset) {
-                self.cache.insert(name, Lookup { hash, brokers: brokers_of(image, name) });
+            if !self.cache.get(name).is_some_and(|it| self.are_alike(it.offset, offset)) {
+                let hash = reference::topic_hash(image, name);
+                lookups += 1;
+                self.computed_hashes += u64::from(hash.is_some());
+                self.cache.insert(name, Lookup { hash, brokers: brokers_of(image, name), offset });
             }
         }
-        (reference::combine(hashes.into_iter()), lookups)
+        let hash =
+            reference::combine(self.groups[group].iter().filter_map(|it| self.cache[it].hash));
+        self.hashes.insert(group, (hash, offset));
+        (hash, lookups)
     }
 
-    /// The topics that a change of racks has to look up: those that the filter does not exclude.
-    fn topics_to_check(&self, brokers: &[i32]) -> Vec<Name> {
+    /// The topics that a change of racks has to look up: those that the filter does not exclude, and
+    /// those whose filter is from a newer image.
+    fn topics_to_check(&self, brokers: &[i32], offset: i64) -> Vec<Name> {
         let may_match =
             |one: &i32| brokers.iter().any(|it| it.rem_euclid(64) == one.rem_euclid(64));
         let needs_check = |name: &Name| match self.cache.get(name) {
+            Some(lookup) if lookup.offset > offset => !brokers.is_empty(),
             Some(lookup) => lookup.brokers.iter().any(may_match),
             None => !brokers.is_empty() && !self.subscribers(&[name]).is_empty(),
         };
@@ -109,13 +124,17 @@ impl Model {
 
     /// Returns the groups of the topics.
     fn invalidate(&mut self, topics: &[Name], image: &HostImage) -> Vec<Name> {
-        if self.offset.replace(image.offset).is_none() {
+        let offset = Some(image.offset);
+        if self.offset.is_none() {
             // Nothing is known of the changes before the first update.
-            self.changed_at.extend(self.groups.keys().map(|&group| (group, self.offset)));
+            self.oldest.values_mut().for_each(|it| *it = offset.max(*it));
         }
+        (self.offset, self.newest) = (self.offset.max(offset), self.newest.max(offset));
         self.cache.retain(|name, _| !topics.contains(name));
         let groups = self.subscribers(topics);
-        self.changed_at.extend(groups.iter().map(|&group| (group, self.offset)));
+        for group in &groups {
+            self.change(group);
+        }
         groups
     }
 
@@ -129,6 +148,7 @@ impl Model {
             if model.groups.insert(id, topics.clone()).is_some() {
                 return Err(SubscriptionsError::DuplicateGroup { group });
             }
+            model.change(id);
             let mut pairs = topics.windows(2);
             if let Some(pair) = pairs.find(|it| it[0].encode_utf16().ge(it[1].encode_utf16())) {
                 let (previous, topic) = (pair[0].into(), pair[1].into());
@@ -246,14 +266,8 @@ impl Host {
         if hash == RESERVED_HASH {
             return;
         }
-        if self.model.offset.is_some() && index <= self.reported {
-            // Whatever is cached, the hash is that of the image from which the host assigns partitions.
-            assert_eq!(
-                hash,
-                reference::metadata_hash(image, self.model.topics(group)),
-                "{group:?}"
-            );
-        }
+        // Whatever is cached, the hash is that of the image from which the host assigns partitions.
+        assert_eq!(hash, reference::metadata_hash(image, self.model.topics(group)), "{group:?}");
         if self.model.offset.is_none() {
             // The first update has to cover the changes since each image that was used.
             self.reported = self.reported.min(index);
@@ -292,7 +306,7 @@ impl Host {
         let groups = groups.map(String::from).collect();
 
         let mut expected = self.model.invalidate(&topics, image);
-        let mut checked = self.model.topics_to_check(&brokers);
+        let mut checked = self.model.topics_to_check(&brokers, image.offset);
         assert_eq!(
             image.topic_lookups.get(),
             checked.len(),
@@ -307,7 +321,8 @@ impl Host {
         let index = self.recent_image();
         let groups =
             self.subscriptions.refresh_all(&self.images[index]).map(String::from).collect();
-        self.model.looked_up_at.clear();
+        let offset = Some(self.images[index].offset);
+        (self.model.offset, self.model.newest) = (offset, offset);
         let expected = self.model.invalidate(&NAMES, &self.images[index]);
         self.updated(index, groups, expected);
     }
@@ -323,7 +338,7 @@ impl Host {
     /// Imports the export, or any subscriptions. Most of those are invalid.
     fn import(&mut self) {
         let imported = if self.choices.below(2) == 0 {
-            self.model = Model { groups: self.model.groups.clone(), ..Model::default() };
+            self.model = Model::import(&Vec::from_iter(self.model.groups.clone())).unwrap();
             Subscriptions::import(self.hash_seed, self.subscriptions.export()).unwrap()
         } else {
             let groups = self.choices.some_of(&GROUPS, 4).into_iter();

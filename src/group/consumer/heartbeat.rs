@@ -24,6 +24,7 @@ use crate::group::modern::{
 };
 use crate::group::runtime::{MemberKey, RecordsSize};
 use crate::group::shared_list::SharedList;
+use crate::group::topic_hash::MetadataHash;
 use crate::metadata::{MetadataImage, TopicView};
 use crate::random::Random;
 use crate::request_id::RequestId;
@@ -172,7 +173,8 @@ impl ConsumerGroupMut<'_> {
     }
 
     /// Bumps the group epoch if `reason` is set, or if a metadata refresh is due and finds a
-    /// change.
+    /// change. A deferred assignment is computed from this call's image, so the group must have the
+    /// hash of that image.
     ///
     /// # Errors
     /// `Failed`, if the group epoch would overflow.
@@ -180,11 +182,14 @@ impl ConsumerGroupMut<'_> {
         &mut self,
         reason: Option<&'static str>,
     ) -> Result<(), ConsumerGroupError> {
-        if reason.is_none() && !self.group.metadata.has_expired(self.now) {
+        let is_due = reason.is_some() || self.group.metadata.has_expired(self.now);
+        if !is_due && !self.is_assignment_due() {
             return Ok(());
         }
-        self.bump_epoch(reason)?;
-        self.group.metadata.mark_refreshed(self.now);
+        let hash = self.metadata_hash();
+        if self.bump_epoch_with(hash, reason)? || is_due {
+            self.mark_refreshed(hash);
+        }
         if self.group.typed.has_partition_metadata {
             self.write(Change::Group(ConsumerRecord::PartitionMetadata(false)));
         }
@@ -195,9 +200,17 @@ impl ConsumerGroupMut<'_> {
     /// assignment is out of date. Returns whether the epoch was bumped.
     pub(super) fn bump_epoch(&mut self, reason: Option<&'static str>) -> Result<bool, ModernError> {
         let hash = self.metadata_hash();
+        self.bump_epoch_with(hash, reason)
+    }
+
+    fn bump_epoch_with(
+        &mut self,
+        hash: MetadataHash,
+        reason: Option<&'static str>,
+    ) -> Result<bool, ModernError> {
         let reason = match reason {
             Some(reason) => reason,
-            None if hash != self.group.metadata.metadata_hash() => "topic metadata changed",
+            None if self.is_new_hash(hash) => "topic metadata changed",
             None if self.group.has_stale_target(self.image, false) => "regex matches other topics",
             None => return Ok(false),
         };
@@ -225,8 +238,9 @@ impl ConsumerGroupMut<'_> {
             owned,
         };
         let subscribes_to = |topic| {
-            let topic = self.image.topic_by_id(topic).map(TopicView::name);
-            topic.is_some_and(|name| group.member_subscribes_to(member.metadata(), name))
+            let name = self.image.topic_by_id(topic).map(TopicView::name);
+            name.is_some_and(|name| group.member_subscribes_to(member.metadata(), name))
+                || self.may_be_new(topic)
         };
         let before = member.assignment();
         let next = reconcile(before, &target, subscribes_to, |it| group.is_unowned(it));
@@ -297,13 +311,10 @@ impl ConsumerGroupMut<'_> {
         &mut self,
         update: Option<&MemberUpdate>,
     ) -> Result<(), ConsumerGroupError> {
-        let group = &*self.group;
-        if !group.needs_target()
-            || self.is_within_assignment_interval()
-            || self.backoff.may_rebalance(self.now).is_err()
-        {
+        if !self.is_assignment_due() {
             return Ok(());
         }
+        let group = &*self.group;
         let without_target = update.filter(|it| it.lacks_target).map(|it| it.member);
         let assignor =
             self.context.config.preferred_assignor(group).ok_or(ConsumerGroupError::Failed)?;

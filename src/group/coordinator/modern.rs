@@ -332,7 +332,10 @@ impl GroupCoordinator {
     /// Reports a metadata image change; `env` has the new image. Consumer and streams groups that
     /// subscribe to a changed topic check at their next heartbeat whether they need a new
     /// assignment. After a created topic, regular expressions are resolved again. Call it for each
-    /// change. A host with an image of its own lists the changes with [`ImageChanges::new`].
+    /// change, in order. A host with an image of its own lists the changes with [`ImageChanges::new`].
+    ///
+    /// A load takes the latest image, and changes that were queued may still follow it. Any other call
+    /// may have an older or a newer image than the last change.
     ///
     /// O(changed topics and their subscribed groups), and with share groups O(groups) if a topic is
     /// deleted.

@@ -118,7 +118,7 @@ impl GroupCoordinator {
         sort_by_key(&mut keys, |&key| self.groups.get(key).map(|group| &*group.id));
         for key in keys {
             if let Some(mut handle) = self.existing_modern::<Share>(key, env) {
-                handle.drop_deleted_topics();
+                handle.drop_deleted_topics(&topics);
                 handle.journal.split_point();
             }
         }

@@ -20,6 +20,7 @@ use crate::group::topic_hash::MetadataHash;
 use crate::metadata::MetadataImage;
 use crate::sort::SortedMap;
 use crate::time::{Monotonic, Timestamp};
+use crate::topic::TopicId;
 
 /// A mutable borrow of a group, and of the coordinator state that one operation needs. Each
 /// operation looks up its group once, and is a method of this type.
@@ -100,11 +101,42 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         self.group.typed.sync_subscription(self.id, self.subscriptions, HashRetention::Dropped);
     }
 
-    /// The hash of the topics that the group subscribes to now.
+    /// The hash of the topics that the group subscribes to now. An outdated image makes a refresh due.
     pub(in crate::group) fn metadata_hash(&mut self) -> MetadataHash {
         self.sync_subscription();
         self.stats.comparisons += 1;
-        self.subscriptions.metadata_hash(self.id, self.image)
+        let hash = self.subscriptions.metadata_hash(self.id, self.image);
+        if hash == MetadataHash::OUTDATED {
+            self.group.metadata.request_refresh();
+        }
+        hash
+    }
+
+    /// Whether the hash of this call's image requires a new group epoch. An outdated image does only
+    /// if the group may be assigned from it: the reserved hash then causes another rebalance.
+    pub(in crate::group) fn is_new_hash(&self, hash: MetadataHash) -> bool {
+        hash != self.group.metadata.metadata_hash()
+            && (hash != MetadataHash::OUTDATED || self.group.needs_target())
+    }
+
+    /// Completes a refresh with this hash, unless its image is outdated.
+    pub(in crate::group) fn mark_refreshed(&mut self, hash: MetadataHash) {
+        if hash != MetadataHash::OUTDATED {
+            self.group.metadata.mark_refreshed(self.now);
+        }
+    }
+
+    /// Whether a topic is missing from this call's image, which is too old to show that it was deleted.
+    pub(in crate::group) fn may_be_new(&self, topic: TopicId) -> bool {
+        self.subscriptions.has_seen_newer_image(self.image)
+            && self.image.topic_by_id(topic).is_none()
+    }
+
+    /// Whether the group needs a target assignment, and may compute it now.
+    pub(in crate::group) fn is_assignment_due(&self) -> bool {
+        self.group.needs_target()
+            && !self.is_within_assignment_interval()
+            && self.backoff.may_rebalance(self.now).is_ok()
     }
 
     /// Whether the assignment interval has not yet elapsed since the last target assignment.

@@ -18,6 +18,7 @@ use crate::group::modern::{
 use crate::group::name_order::compare_names;
 use crate::group::runtime::{MemberKey, Usage};
 use crate::group::shared_list::SharedList;
+use crate::group::topic_hash::MetadataHash;
 use crate::time::Monotonic;
 use crate::topic::TopicIdPartition;
 
@@ -57,7 +58,8 @@ impl ShareGroupMut<'_> {
             return Ok((self.finish_heartbeat(key, heartbeat, false)?, Vec::new()));
         }
         let state = self.group.state_partitions(self.image);
-        let is_bumped = self.bump_epoch_if_due(reason, &state)?;
+        let hash = self.metadata_hash();
+        let is_bumped = self.bump_epoch_if_due(reason, hash, &state)?;
         if self.is_assignment_due() {
             self.assign(&state);
         }
@@ -76,7 +78,7 @@ impl ShareGroupMut<'_> {
         if self.now < self.retry_deadline() {
             until = until.min(self.retry_deadline());
         }
-        self.group.metadata.mark_refreshed(self.now);
+        self.mark_refreshed(hash);
         self.group.typed.checked = Some((self.group.assignment_epoch(), until));
         Ok((response, missing))
     }
@@ -129,12 +131,12 @@ impl ShareGroupMut<'_> {
     fn bump_epoch_if_due(
         &mut self,
         reason: Option<&'static str>,
+        hash: MetadataHash,
         state: &StatePartitions,
     ) -> Result<bool, ModernError> {
-        let hash = self.metadata_hash();
         let reason = match reason {
             Some(reason) => reason,
-            None if hash != self.group.metadata.metadata_hash() => "topic metadata changed",
+            None if self.is_new_hash(hash) => "topic metadata changed",
             None if self.has_stale_target(state) => "partitions initialized",
             None => return Ok(false),
         };
@@ -161,12 +163,6 @@ impl ShareGroupMut<'_> {
         })
     }
 
-    fn is_assignment_due(&self) -> bool {
-        self.group.needs_target()
-            && !self.is_within_assignment_interval()
-            && self.backoff.may_rebalance(self.now).is_ok()
-    }
-
     /// Computes the target assignment, and writes the targets that change.
     fn assign(&mut self, state: &StatePartitions) {
         let targets = assign(self.group, &state.initialized, self.image);
@@ -191,7 +187,7 @@ impl ShareGroupMut<'_> {
                 self.image.topic_by_id(partition.topic_id).is_some_and(|topic| {
                     let topics = &member.metadata().topics;
                     topics.binary_search_by(|it| compare_names(it, topic.name())).is_ok()
-                })
+                }) || self.may_be_new(partition.topic_id)
             };
             let partitions: SharedList<_> =
                 member.target().iter().copied().filter(is_subscribed).collect();
@@ -221,7 +217,10 @@ impl ShareGroupMut<'_> {
     ) -> Result<(), ModernError> {
         self.log_removal(&[member], removal);
         self.remove_members(&[member], |group| {
-            group.bump_epoch_if_due(Some(removal.reason()), &StatePartitions::default()).map(drop)
+            let hash = group.metadata_hash();
+            group
+                .bump_epoch_if_due(Some(removal.reason()), hash, &StatePartitions::default())
+                .map(drop)
         })
     }
 }

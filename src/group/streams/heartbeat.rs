@@ -130,7 +130,7 @@ impl StreamsGroupMut<'_> {
             |topic: &str| self.image.topic_by_name(topic).map(TopicView::partition_count);
         let topology = configure(&topology.value, partitions);
         let cached = Arc::new(CachedTopology { topology, metadata_hash: self.metadata_hash() });
-        self.group.metadata.mark_refreshed(self.now);
+        self.mark_refreshed(cached.metadata_hash);
         self.group.typed.transient.endpoints.invalidate();
         self.group.typed.transient.cached_topology = Some(Arc::clone(&cached));
         Ok(cached)
@@ -153,7 +153,7 @@ impl StreamsGroupMut<'_> {
         let configs = record.and_then(|record| record.last_assignment_configs.as_ref());
         let bump_reason = if update.bump_reason.is_some() {
             update.bump_reason
-        } else if hash != self.group.metadata.metadata_hash() {
+        } else if self.is_new_hash(hash) {
             Some("topic metadata changed")
         } else if record.is_none_or(|record| record.validated_topology_epoch != validated_epoch) {
             Some("topology validated")

@@ -49,6 +49,8 @@ impl StreamsGroupMut<'_> {
         if let Some(cached) = self.group.typed.transient.cached_topology.clone()
             && let Ok(configured) = &cached.topology
             && !self.group.is_empty()
+            // A heartbeat that has failed has not stored the hash of its image.
+            && !self.is_new_hash(cached.metadata_hash)
         {
             // A failure is logged, and has written nothing.
             _ = self.update_target(configured, false, false);

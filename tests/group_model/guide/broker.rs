@@ -1,9 +1,9 @@
 //! Runs the guide's code in a broker whose threads hold older and newer images than the last update,
-//! whose writes fail, and which restarts.
+//! whose writes fail, and which loads its shard while updates are queued.
 
 use super::{Group, Shard};
 use crate::choices::Choices;
-use crate::host_image::{BROKERS, HostImage, NAMES};
+use crate::host_image::{BROKERS, HostImage, NAMES, Topic};
 use crate::reference;
 use crate::seed::{cases, exact_seeds};
 use kafka_coordination::group::{GroupMetadata, MetadataHash};
@@ -42,6 +42,10 @@ fn with_new_ids(mut image: HostImage, choices: &mut Choices) -> HostImage {
     image
 }
 
+fn new_topic(partitions: usize) -> Topic {
+    Topic { id: 0, partitions: vec![Some(vec![1]); partitions] }
+}
+
 struct Broker {
     choices: Choices,
     shard: Shard,
@@ -56,40 +60,55 @@ impl Broker {
     fn new(seed: u64) -> Self {
         let mut choices = Choices::new(seed);
         let image = with_new_ids(HostImage::random(&mut choices), &mut choices);
+        Self::with_image(image, choices, seed)
+    }
+
+    fn with_image(image: HostImage, choices: Choices, seed: u64) -> Self {
         let shard = Shard::load(BTreeMap::new(), &image, seed);
         Self { choices, shard, log: BTreeMap::new(), images: vec![image], reported: 0 }
     }
 
-    fn step(&mut self) {
+    /// Publishes the next image. Its update is queued.
+    fn publish(&mut self, change: impl FnOnce(&mut HostImage, &mut Choices)) {
+        let mut image = self.images.last().unwrap().clone();
+        change(&mut image, &mut self.choices);
+        image.offset += 1;
+        self.images.push(with_new_ids(image, &mut self.choices));
+    }
+
+    /// In a quiet cluster the images differ only in their offsets, and no subscription changes.
+    fn step(&mut self, is_quiet: bool) {
         let id = self.choices.one_of(&GROUPS);
-        let age = self.choices.one_of(&[0, 0, 1, 1, 2]);
+        let age = self.choices.one_of(&[0, 0, 1, 1, 2, 3]);
         let (image, fails) =
             (self.images.len().saturating_sub(age + 1), self.choices.below(6) == 0);
         match self.choices.below(24) {
-            0..5 => {
-                let mut image = self.images.last().unwrap().clone();
-                image.change(&mut self.choices);
-                image.offset += 1;
-                self.images.push(with_new_ids(image, &mut self.choices));
-            }
+            0..5 if is_quiet => self.publish(|_, _| {}),
+            0..3 => self.publish(HostImage::change),
+            3..5 => self.publish(|image, choices| {
+                let name = choices.one_of(&NAMES);
+                if image.topics.remove(name).is_none() {
+                    image.topics.insert(name, new_topic(1));
+                }
+            }),
             5..10 => self.report_next_image(),
-            10..13 => {
+            10..13 if !is_quiet => {
                 let topics = self.choices.some_of(&NAMES, 4).into_iter().map(String::from);
                 self.refresh(id, Some(topics.collect()), image, fails);
             }
-            13 => {
+            13 if !is_quiet => {
                 self.shard.remove(id);
                 self.log.remove(id);
             }
-            14 => self.restart(),
+            14 => self.load(),
             _ => self.refresh(id, None, image, fails),
         }
     }
 
-    fn restart(&mut self) {
+    /// The shard takes the latest image, and still gets the updates that are queued.
+    fn load(&mut self) {
         let groups = self.log.iter().map(|(&id, record)| (id.into(), record.to_group()));
-        self.reported = self.images.len() - 1;
-        self.shard = Shard::load(groups.collect(), &self.images[self.reported], 7);
+        self.shard = Shard::load(groups.collect(), self.images.last().unwrap(), 7);
     }
 
     fn report_next_image(&mut self) {
@@ -123,32 +142,97 @@ impl Broker {
         assert!(fails || result.is_ok());
     }
 
-    /// Reports all images, and serves one heartbeat of each group with the latest.
-    fn settle(&mut self) {
+    /// Reports all images, and serves one heartbeat of each group with an image of this age.
+    fn settle(&mut self, age: usize) {
         while self.reported < self.images.len() - 1 {
             self.report_next_image();
         }
         for id in GROUPS {
-            self.refresh(id, None, self.reported, false);
+            self.refresh(id, None, self.reported - age, false);
+        }
+    }
+
+    /// Asserts that each group has exactly the hash and the partitions of the latest image.
+    fn check_assignments(&self) {
+        let image = self.images.last().unwrap();
+        for (id, Record { hash, topics, assigned, .. }) in &self.log {
+            let expected = reference::metadata_hash(image, topics.iter().map(String::as_str));
+            assert_eq!(hash.as_i64(), expected, "{id}");
+            assert_eq!(*assigned, partitions(image, topics), "{id}");
+            assert!(!self.shard.groups[*id].metadata.has_expired(NOW), "{id}");
+        }
+    }
+}
+
+fn brokers() -> impl Iterator<Item = Broker> {
+    exact_seeds(cases(500).cases.into()).inspect(|seed| println!("seed {seed}")).map(Broker::new)
+}
+
+#[test]
+fn any_order_of_images_ends_in_the_partitions_of_the_last() {
+    for mut broker in brokers() {
+        for _ in 0..5 {
+            (0..30).for_each(|_| broker.step(false));
+            broker.settle(0);
+            broker.check_assignments();
         }
     }
 }
 
 #[test]
-fn each_partition_is_assigned_whatever_images_the_heartbeats_have_had() {
-    for seed in exact_seeds(cases(500).cases.into()) {
-        println!("seed {seed}");
-        let mut broker = Broker::new(seed);
-        for _ in 0..5 {
-            (0..20).for_each(|_| broker.step());
-            broker.settle();
-            let image = broker.images.last().unwrap();
-            for (id, Record { hash, topics, assigned, .. }) in &broker.log {
-                let expected = reference::metadata_hash(image, topics.iter().map(String::as_str));
-                assert_eq!(hash.as_i64(), expected, "{id}");
-                assert!(partitions(image, topics).is_subset(assigned), "{id}");
-                assert!(!broker.shard.groups[*id].metadata.has_expired(NOW), "{id}");
-            }
-        }
+fn groups_rebalance_though_each_heartbeat_has_the_image_before_the_last_update() {
+    for mut broker in brokers() {
+        (0..30).for_each(|_| broker.step(false));
+        broker.publish(|_, _| {});
+        broker.settle(1);
+        broker.check_assignments();
     }
+}
+
+#[test]
+fn no_order_of_images_rebalances_a_quiet_cluster() {
+    for mut broker in brokers() {
+        (0..30).for_each(|_| broker.step(false));
+        broker.settle(0);
+        let epochs = |broker: &Broker| broker.log.values().map(|it| it.epoch).collect::<Vec<_>>();
+        let before = epochs(&broker);
+        (0..30).for_each(|_| broker.step(true));
+        broker.settle(0);
+        assert_eq!(epochs(&broker), before);
+    }
+}
+
+/// The groups "f" and "g" subscribe to the first name, and no topic exists.
+fn with_two_groups() -> (Broker, Vec<String>) {
+    let mut broker = Broker::with_image(HostImage::default(), Choices::new(0), 0);
+    let topics = vec![String::from(NAMES[0])];
+    for id in ["f", "g"] {
+        broker.refresh(id, Some(topics.clone()), 0, false);
+    }
+    (broker, topics)
+}
+
+#[test]
+fn an_update_that_was_queued_during_a_load_hides_no_partition() {
+    let (mut broker, _) = with_two_groups();
+    broker.publish(|image, _| _ = image.topics.insert(NAMES[0], new_topic(1)));
+    broker.settle(0);
+    broker.publish(|_, _| {});
+    broker.publish(|image, _| image.topics.get_mut(NAMES[0]).unwrap().partitions.push(None));
+    broker.load();
+    broker.refresh("f", None, 3, false);
+    broker.report_next_image();
+    broker.refresh("g", None, 2, false);
+    broker.settle(0);
+    broker.check_assignments();
+}
+
+#[test]
+fn a_topic_that_is_assigned_and_deleted_before_its_update_is_revoked() {
+    let (mut broker, topics) = with_two_groups();
+    broker.publish(|image, _| _ = image.topics.insert(NAMES[0], new_topic(1)));
+    broker.refresh("g", Some(topics), 1, false);
+    broker.publish(|image, _| image.topics.clear());
+    broker.settle(0);
+    broker.check_assignments();
 }
