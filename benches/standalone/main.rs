@@ -23,6 +23,7 @@ mod coordinator_client;
 #[path = "../../tests/standalone/host.rs"]
 #[allow(dead_code, reason = "the tests use the rest")]
 mod host;
+mod patterns;
 mod request_order;
 #[path = "../support/timing.rs"]
 mod timing;
@@ -119,6 +120,7 @@ fn main() {
     commit(&mut criterion);
     transaction(&mut criterion);
     request_order::bench(&mut criterion);
+    patterns::longest_calls();
     criterion.final_summary();
 }
 

@@ -5,15 +5,17 @@ use crate::file::DurableFile;
 use crate::log::Log;
 use crate::shards::{Output, Shards};
 use crate::topics::{INTERNAL_TOPICS, Node, Topics};
-use crate::{Result, patterns, writes};
+use crate::{Result, writes};
 use kafka_coordination::broker::{GroupShard, LogValidator, TransactionShard};
 use kafka_coordination::codecs::Codecs;
 use kafka_coordination::fetch::{CacheConfig, FetchCache};
 use kafka_coordination::group::{GroupConfig, GroupEnv};
 use kafka_coordination::transaction::{MarkId, TransactionConfig, TransactionMarker};
 use kafka_coordination::wire::dispatch::{Call, FetchSessions, ListOffsetsCall, Reply};
+use kafka_coordination::wire::pattern::Resolver;
 use kafka_coordination::{Clock, ErrorCode, Monotonic, SystemClock, TopicId, TopicPartition};
 use std::collections::{HashMap, VecDeque};
+use std::mem;
 use std::sync::mpsc::Sender;
 
 /// It has the broker's id, the number of brokers, and the epoch of the last start.
@@ -38,6 +40,8 @@ pub(crate) struct Broker<D> {
     /// The markers that wait to be sent, by the id of their leader.
     pub(crate) outboxes: HashMap<i32, VecDeque<(MarkId, TransactionMarker, TopicPartition)>>,
     shards: Shards<Caller>,
+    resolver: Resolver,
+    next_resolver_turn: Monotonic,
     next_producer_expiration: Monotonic,
 }
 
@@ -71,6 +75,8 @@ impl<D: Disk> Broker<D> {
         let mut broker = Self {
             sessions: FetchSessions::new(cache),
             outboxes: HashMap::new(),
+            resolver: Resolver::default(),
+            next_resolver_turn: clock.monotonic(),
             next_producer_expiration: clock.monotonic(),
             node,
             clock,
@@ -148,10 +154,9 @@ impl<D: Disk> Broker<D> {
                     }
                 }
                 Output::ResolveRegexes(group_id, regexes) => {
-                    let image = self.topics.image.clone();
-                    self.with_shards(|shards, _, env| {
-                        patterns::resolve(&mut shards.groups, &group_id, &regexes, &image, env);
-                    });
+                    let (image, time) = (self.topics.image.clone(), self.clock.timestamp());
+                    // A broker with ACLs passes the authorizer of the heartbeat's client.
+                    self.resolver.start(group_id, regexes, image, |_, _| true, time);
                 }
             }
         }
@@ -170,11 +175,20 @@ impl<D: Disk> Broker<D> {
 
     pub(crate) fn next_deadline(&self) -> Monotonic {
         let expiration = self.next_producer_expiration;
-        self.shards.next_deadline().map_or(expiration, |deadline| deadline.min(expiration))
+        let turn = (!self.resolver.is_idle()).then_some(self.next_resolver_turn);
+        [self.shards.next_deadline(), turn].into_iter().flatten().fold(expiration, Monotonic::min)
     }
 
     pub(crate) fn handle_timeout(&mut self) {
         self.with_shards(|shards, _, env| shards.handle_timeout(env));
+        if !self.resolver.is_idle() {
+            let mut resolver = mem::take(&mut self.resolver);
+            resolver.advance();
+            self.with_shards(|shards, _, env| resolver.report(&mut shards.groups, env));
+            self.resolver = resolver;
+            // The pause lets other threads take the lock.
+            self.next_resolver_turn = self.clock.monotonic().saturating_add(1);
+        }
         let now = self.clock.monotonic();
         if now >= self.next_producer_expiration {
             self.next_producer_expiration = now.saturating_add(PRODUCER_EXPIRATION_INTERVAL_MS);

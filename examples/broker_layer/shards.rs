@@ -44,7 +44,7 @@ pub(crate) enum Output<C> {
     Reply(C, Reply),
     /// Write the marker on the partition's leader, and pass the outcome to [`Shards::marked`].
     WriteMarker(MarkId, TransactionMarker, TopicPartition),
-    /// Find the topics of a group's regular expressions, and call `GroupShard::resolved`.
+    /// Pass a group's regular expressions to `wire::pattern::Resolver`.
     ResolveRegexes(Box<str>, Vec<Box<str>>),
 }
 

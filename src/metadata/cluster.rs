@@ -81,6 +81,12 @@ impl ClusterImage {
         self.ids_by_name.values().filter_map(|&id| self.topic_by_id(id))
     }
 
+    /// The sorted names of the topics, from `first` on.
+    #[cfg(feature = "wire")]
+    pub(crate) fn shared_names_from(&self, first: TopicName) -> impl Iterator<Item = &TopicName> {
+        self.ids_by_name.range(first..).map(|(name, _)| name)
+    }
+
     /// All registered brokers with their racks, sorted by id.
     pub fn brokers(&self) -> impl Iterator<Item = (i32, Option<&str>)> {
         self.brokers.iter().map(|(&id, broker)| (id, broker.rack()))

@@ -177,19 +177,6 @@ fn a_regex_matches_the_topics_that_its_client_may_describe() {
 }
 
 #[test]
-fn a_regex_needs_a_compiler_that_accepts_it() {
-    let refusing = config().with_regex_compiler(|_| None);
-    for (config, regex) in [(config(), "("), (refusing, "log-.*")] {
-        let mut host = Host::new(config);
-        let list =
-            ListTransactionsRequest::default().with_transactional_id_pattern(Some(text(regex)));
-        let codes =
-            [host.request(1, subscribe(regex)).error_code, host.request(2, list).error_code];
-        assert_eq!(codes.map(error), [ErrorCode::InvalidRegularExpression; 2]);
-    }
-}
-
-#[test]
 fn an_empty_or_invalid_regex_logs_no_warning() {
     let mut host = Host::new(config());
     // librdkafka sends the empty regex with a subscription by name.

@@ -49,6 +49,7 @@ mod memory;
 mod merges;
 mod mutations;
 mod order;
+mod patterns;
 mod rebuilds;
 #[allow(dead_code, reason = "the tests of `log` use the rest")]
 #[path = "../support/record_codecs.rs"]

@@ -226,8 +226,71 @@ fn a_regular_expression_finds_only_the_topics_that_its_client_may_describe() {
 
     let invalid = ErrorCode::InvalidRegularExpression.code();
     assert_eq!(host.heartbeat(join_with_regex("(")).error_code, invalid);
-    host.groups = create(GroupConfig::default(), 13).unwrap().with_regex_compiler(|_| None);
-    assert_eq!(host.heartbeat(join_with_regex("p.*")).error_code, invalid);
+}
+
+/// Restarts on rows in which `stored` has replaced a regex of the same length, and with a new topic.
+fn restart_with_stored_regex(host: &mut Fixture, regex: &str, stored: &str) {
+    let replaced = |mut bytes: Vec<u8>| {
+        if let Some(at) = bytes.windows(regex.len()).position(|it| it == regex.as_bytes()) {
+            bytes[at..at + regex.len()].copy_from_slice(stored.as_bytes());
+        }
+        bytes
+    };
+    let rows = std::mem::take(&mut host.table).into_iter();
+    host.table = rows.map(|(key, row)| (replaced(key), replaced(row))).collect();
+    host.restart(image(&[("orders", 1, 2), ("orders-eu", 2, 1), ("payments", 3, 1)]));
+}
+
+#[test]
+fn a_stored_regular_expression_of_another_engine_finds_new_topics() {
+    let mut host = Fixture::serving();
+    assert_eq!(assignment(&mut host, &join_with_regex("orders(?:).*")), [(1, 2)]);
+    restart_with_stored_regex(&mut host, "orders(?:).*", r"\Qorders\E.*");
+    assert_eq!(assignment(&mut host, &join_with_regex(r"\Qorders\E.*")), [(1, 2), (2, 1)]);
+}
+
+#[test]
+fn a_stored_regular_expression_that_does_not_compile_keeps_its_topics() {
+    let mut host = Fixture::serving();
+    assert_eq!(assignment(&mut host, &join_with_regex("orders.*?")), [(1, 2)]);
+    let mut epoch = host.heartbeat(join_with_regex("orders.*?")).member_epoch;
+    restart_with_stored_regex(&mut host, "orders.*?", "orders.*(");
+
+    let other = join_with_regex("p.*").with_member_id("other".into());
+    let (topics, warned) = warnings(|| assignment(&mut host, &other));
+    assert_eq!(topics, [(3, 1)]);
+    assert!(warned.iter().any(|it| it.contains("does not compile")), "{warned:?}");
+
+    // After an error, as when its coordinator has moved, a client sends its subscription again.
+    let stored = join_with_regex("orders.*(").with_subscribed_topic_names(Some(Vec::new()));
+    for _ in 0..2 {
+        let response = host.heartbeat(stored.clone().with_member_epoch(epoch));
+        let topics = response.assignment.iter().flat_map(|it| &it.topic_partitions);
+        assert_eq!(topics.map(|it| it.topic_id.as_u128()).collect::<Vec<_>>(), [1]);
+        epoch = response.member_epoch;
+    }
+    let other_epoch = host.heartbeat(other).member_epoch;
+    for (member, epoch) in [("member", 0), ("new", 0), ("other", other_epoch)] {
+        let request = stored.clone().with_member_id(member.into()).with_member_epoch(epoch);
+        assert_eq!(host.heartbeat(request).error_code, ErrorCode::InvalidRegularExpression.code());
+    }
+}
+
+#[test]
+fn a_costly_regular_expression_is_resolved_in_later_polls() {
+    let names: Vec<_> = (1..=40_u128).map(|it| format!("{:b}", it.pow(20))).collect();
+    let topics: Vec<_> = names.iter().zip(1..).map(|(name, id)| (&**name, id, 1)).collect();
+    let mut host = Fixture::new(GroupConfig::default(), image(&topics));
+    let request = join_with_regex("(?:.*){1000}1.{20}");
+    host.heartbeat(request.clone());
+    let is_due = |host: &Fixture| host.groups.next_deadline().unwrap() <= host.clock.monotonic();
+    assert!(is_due(&host), "work is left");
+    for _ in 0..100 {
+        host.run();
+    }
+    assert!(!is_due(&host));
+    let matching = topics.iter().filter(|it| it.0.bytes().nth_back(20) == Some(b'1'));
+    assert_eq!(assignment(&mut host, &request), matching.map(|it| (it.1, 1)).collect::<Vec<_>>());
 }
 
 #[test]

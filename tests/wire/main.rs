@@ -23,6 +23,7 @@ mod groups;
 mod kafka_bytes;
 mod lenient_decoding;
 mod malformed;
+mod patterns;
 mod quorum;
 mod raft;
 mod replication;

@@ -63,16 +63,20 @@ impl ConsumerGroupMut<'_> {
                 heartbeat.owns_only_assigned(it)
             })?;
         }
-        if heartbeat.invalid_regex().is_some_and(|regex| group.regex_entry(regex).is_none()) {
+        // A stored regex may not compile. Its members keep it, and may repeat it, but none gets it anew.
+        let own_regex = || match requester {
+            Requester::Member(member) if !joins => group.member(member)?.metadata().regex(),
+            _ => None,
+        };
+        if heartbeat.invalid_regex().is_some_and(|regex| own_regex() != Some(regex)) {
             return Err(ConsumerGroupError::Expression);
         }
         let new_member_id = heartbeat.member_id.is_empty().then(|| generate_member_id(random));
         let member_id = new_member_id.as_deref().unwrap_or(heartbeat.member_id);
 
-        let compiles = heartbeat.expression.is_none_or(|regex| regex.compiles);
         let replaces = matches!(requester, Requester::Replaces(_));
         let update =
-            self.update_metadata(request, requester, member_id, compiles, |before| match before {
+            self.update_metadata(request, requester, member_id, |before| match before {
                 Some(before) if replaces => before.restarted(heartbeat),
                 Some(before) => before.updated(heartbeat),
                 None => MemberMetadata::initial().updated(heartbeat),
@@ -105,7 +109,6 @@ impl ConsumerGroupMut<'_> {
         request: RequestId,
         requester: Requester,
         member_id: &str,
-        regex_compiles: bool,
         updated: impl FnOnce(Option<&MemberMetadata>) -> Option<MemberMetadata>,
     ) -> Result<MemberUpdate, ConsumerGroupError> {
         let (key, lacks_target, mut bump_reason) = match requester {
@@ -144,7 +147,7 @@ impl ConsumerGroupMut<'_> {
             let mut has_new_matches = false;
             if let Some([previous, regex]) = regex_change {
                 (regexes.has_new, has_new_matches) =
-                    self.change_regex(previous.as_deref(), regex.as_deref(), regex_compiles)?;
+                    self.change_regex(previous.as_deref(), regex.as_deref());
             }
             if has_new_topics || has_new_matches {
                 bump_reason =

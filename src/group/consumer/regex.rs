@@ -53,22 +53,15 @@ const fn is_in_future(started: Timestamp, time: Timestamp) -> bool {
 impl ConsumerGroupMut<'_> {
     /// Handles a change of a member's regex. Returns whether the regex is new to the group, and
     /// whether the member's topics may have changed without a resolution.
-    ///
-    /// # Errors
-    /// `Expression`, if the regex is new and does not compile.
     pub(super) fn change_regex(
         &mut self,
         previous: Option<&str>,
         regex: Option<&str>,
-        compiles: bool,
-    ) -> Result<(bool, bool), ConsumerGroupError> {
+    ) -> (bool, bool) {
         self.delete_unused_regexes(previous);
-        let Some(regex) = regex else { return Ok((false, previous.is_some())) };
-        match self.group.regex_entry(regex).filter(|regex| regex.subscribers > 1) {
-            Some(shared) => Ok((false, shared.resolution.is_some())),
-            None if compiles => Ok((true, false)),
-            None => Err(ConsumerGroupError::Expression),
-        }
+        let Some(regex) = regex else { return (false, previous.is_some()) };
+        let shared = self.group.regex_entry(regex).filter(|regex| regex.subscribers > 1);
+        shared.map_or((true, false), |shared| (false, shared.resolution.is_some()))
     }
 
     /// Writes a tombstone for each of `regexes` that has no subscriber.

@@ -55,7 +55,10 @@ pub struct ConsumerHeartbeat<'a> {
 pub struct TopicExpression<'a> {
     /// The pattern.
     pub text: &'a str,
-    /// Whether the host's regex engine compiles the pattern.
+    /// Whether the host's regex engine compiles the pattern. If not, the heartbeat is refused, unless
+    /// it repeats the member's stored pattern and is not a join.
+    ///
+    /// Deviation: Kafka checks only a pattern that is new to the group.
     pub compiles: bool,
 }
 

@@ -102,7 +102,7 @@ impl ConsumerGroupMut<'_> {
         let updated = |before: Option<&MemberMetadata>| {
             Some(classic_metadata(before, join, &subscription)).filter(|new| before != Some(new))
         };
-        let update = self.update_metadata(request, requester, member_id, true, updated);
+        let update = self.update_metadata(request, requester, member_id, updated);
         let update = update.map_err(to_classic_error)?;
         self.bump_epoch_if_due(update.bump_reason).map_err(to_classic_error)?;
         if downgrades {

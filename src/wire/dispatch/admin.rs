@@ -26,6 +26,7 @@ use crate::wire::group::{
     deleted_groups, described_consumer_group, described_group, listed_group, named_groups,
     with_group_filter,
 };
+use crate::wire::pattern::{Budget, Pattern};
 use crate::wire::str_bytes;
 use crate::wire::transaction::{ListFilters, transaction_state};
 
@@ -245,6 +246,11 @@ pub(super) fn describe_transactions(
     })
 }
 
+/// The pattern is matched last, so only against the ids that the client may describe, and not under
+/// the lock of a shard.
+///
+/// Deviation: if that exceeds the budget of a request, the response is `INVALID_REGULAR_EXPRESSION`.
+/// Kafka matches for as long as it takes.
 pub(super) fn list_transactions(
     request: &ListTransactionsRequest,
     context: &Context<'_>,
@@ -252,36 +258,40 @@ pub(super) fn list_transactions(
     let error_result =
         |code: ErrorCode| ListTransactionsResponse::default().with_error_code(code.code());
     let filters = ListFilters::new(request);
-    let id_matcher = match filters.pattern().map(context.compile_id_pattern) {
+    let pattern = match filters.pattern().map(Pattern::new) {
         Some(None) => {
             return Exchange::from_response(error_result(ErrorCode::InvalidRegularExpression));
         }
-        id_matcher => id_matcher.flatten(),
+        pattern => pattern.flatten(),
     };
-    let (response, shared_filters) =
-        (filters.response([]), Arc::new((filters.into_shared(), id_matcher)));
+    let (response, shared_filters) = (filters.response([]), Arc::new(filters.into_shared()));
     let calls = (0..context.transaction_partitions).map(|partition| {
-        let shared_filters = Arc::clone(&shared_filters);
+        let filters = Arc::clone(&shared_filters);
         TransactionCall::query(partition, move |shard, env| {
-            let (filters, id_matcher) = &*shared_filters;
-            let matches = |id: &str| id_matcher.as_ref().is_none_or(|matches| matches(id));
-            let filter = filters.filter(&matches);
+            let filter = filters.filter(&|_| true);
             let listed = shard.coordinator().list(&filter, env.time).map_err(|it| it.code())?;
             Ok(filters.response(listed).transaction_states)
         })
     });
     Exchange::from_calls(calls, move |replies, context| {
-        match concat_listings::<ListedTransaction>(replies) {
-            Ok(mut listed) => {
-                listed.retain(|it| {
-                    context.allows(
-                        Operation::Describe,
-                        Resource::TransactionalId(&it.transactional_id),
-                    )
-                });
-                response.with_transaction_states(listed)
-            }
-            Err(code) => error_result(code),
-        }
+        visible_matches(replies, pattern, context)
+            .map_or_else(error_result, |listed| response.with_transaction_states(listed))
     })
+}
+
+fn visible_matches(
+    replies: Vec<Reply>,
+    mut pattern: Option<Pattern>,
+    context: &Context<'_>,
+) -> Result<Vec<ListedTransaction>, ErrorCode> {
+    let (mut listed, mut budget) = (Vec::new(), Budget::REQUEST);
+    for transaction in concat_listings::<ListedTransaction>(replies)? {
+        let id = transaction.transactional_id.as_str();
+        if !context.allows(Operation::Describe, Resource::TransactionalId(id)) {
+            continue;
+        }
+        let matches = pattern.as_mut().map_or(Some(true), |it| it.matches_within(id, &mut budget));
+        listed.extend(matches.ok_or(ErrorCode::InvalidRegularExpression)?.then_some(transaction));
+    }
+    Ok(listed)
 }

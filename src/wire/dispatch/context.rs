@@ -1,7 +1,6 @@
 //! The request context: the client, the cluster metadata, and the broker's callbacks, such as its
 //! authorizer.
 
-use alloc::boxed::Box;
 use core::fmt;
 use core::hash::BuildHasher as _;
 use core::net::IpAddr;
@@ -18,9 +17,6 @@ use crate::metadata::{MetadataImage, TopicView};
 use crate::topic::{TopicId, TopicName};
 use crate::wire::hook::Hook;
 
-/// A compiled regular expression. Returns whether it matches a whole transactional id.
-pub type IdMatcher = Box<dyn Fn(&str) -> bool + Send + Sync>;
-
 /// The context of a request: Kafka's `RequestContext`, with the metadata image and the broker's
 /// callbacks. The in-flight request ([`Exchange`](super::Exchange)) does not borrow the context. It
 /// invokes the callbacks only when it is created and when it builds the response, never under a
@@ -36,8 +32,7 @@ pub struct Context<'a> {
     #[cfg(feature = "share")]
     pub(super) share_partitions: Option<u32>,
     pub(super) authorizer: Hook<'a>,
-    pub(super) is_valid_regex: &'a (dyn Fn(&str) -> bool + Sync),
-    pub(super) compile_id_pattern: &'a (dyn Fn(&str) -> Option<IdMatcher> + Sync),
+    pub(super) resolves_regexes: bool,
     #[cfg(feature = "cluster")]
     leaders: Option<ListenerView<'a>>,
 }
@@ -64,8 +59,7 @@ impl<'a> Context<'a> {
             #[cfg(feature = "share")]
             share_partitions: None,
             authorizer: Hook::new(None),
-            is_valid_regex: &|_| false,
-            compile_id_pattern: &|_| None,
+            resolves_regexes: false,
             #[cfg(feature = "cluster")]
             leaders: None,
         }
@@ -94,19 +88,13 @@ impl<'a> Context<'a> {
         Self { share_partitions: Some(count), ..self }
     }
 
-    /// Lets consumers subscribe to the regular expressions that `is_valid` accepts. The host then
-    /// handles [`ResolveRegexes`](crate::group::GroupOutput::ResolveRegexes). By default a regex
-    /// subscription gets `INVALID_REGULAR_EXPRESSION`.
+    /// Lets consumers subscribe to [regular expressions](crate::wire::pattern). The host then passes
+    /// each [`ResolveRegexes`](crate::group::GroupOutput::ResolveRegexes) output to a
+    /// [`Resolver`](crate::wire::pattern::Resolver). By default a regex subscription gets
+    /// `INVALID_REGULAR_EXPRESSION`.
     #[must_use]
-    pub fn with_topic_regexes(self, is_valid: &'a (dyn Fn(&str) -> bool + Sync)) -> Self {
-        Self { is_valid_regex: is_valid, ..self }
-    }
-
-    /// Lets `ListTransactions` filter by the regular expressions, in RE2's syntax, that `compile`
-    /// accepts. By default a request with a pattern gets `INVALID_REGULAR_EXPRESSION`.
-    #[must_use]
-    pub fn with_id_patterns(self, compile: &'a (dyn Fn(&str) -> Option<IdMatcher> + Sync)) -> Self {
-        Self { compile_id_pattern: compile, ..self }
+    pub const fn with_topic_regexes(self) -> Self {
+        Self { resolves_regexes: true, ..self }
     }
 
     /// Lets `Produce` and `Fetch` responses name the leader of a partition that this broker does not

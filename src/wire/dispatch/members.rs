@@ -21,6 +21,7 @@ use crate::wire::group::{
     join_group_response, leave_group_response, not_found_message, sync_group_response,
     with_consumer_heartbeat, with_join_group, with_leave_group, with_sync_group,
 };
+use crate::wire::pattern::Pattern;
 
 /// The owned form of a [`GroupClient`].
 pub(super) struct OwnedClient {
@@ -118,7 +119,7 @@ pub(super) fn consumer_heartbeat(
     // A join creates a missing group, so it finds none only if the id is taken.
     let joined_group = (request.member_epoch == 0).then(|| request.group_id.clone());
     let regex = request.subscribed_topic_regex.as_deref().filter(|regex| !regex.is_empty());
-    let is_valid = regex.is_none_or(context.is_valid_regex);
+    let is_valid = regex.is_none_or(|it| context.resolves_regexes && Pattern::new(it).is_some());
     let call = GroupCall::deferred(partition, move |shard, id, env| {
         let is_valid_regex = |_: &str| is_valid;
         with_consumer_heartbeat(

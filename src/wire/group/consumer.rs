@@ -26,10 +26,10 @@ const CONSUMER_MEMBER: i8 = 1;
 
 /// Calls `call` with the coordinator's view of a `ConsumerGroupHeartbeat` request of this version.
 ///
-/// `compiles` returns whether the host's regex engine accepts a regex. It is not called for the
-/// empty regex, which clears the regex subscription. A host that does not [resolve regexes to
-/// topics](crate::group::GroupOutput::ResolveRegexes) must return `false`. Otherwise the member
-/// joins, but is never assigned the matching topics.
+/// `compiles` returns whether a regex is a valid [`Pattern`](crate::wire::pattern::Pattern). It is not
+/// called for the empty regex, which clears the regex subscription. A host that does not [resolve
+/// regexes to topics](crate::group::GroupOutput::ResolveRegexes) must return `false`. Otherwise the
+/// member joins, but is never assigned the matching topics.
 pub fn with_consumer_heartbeat<T>(
     request: &ConsumerGroupHeartbeatRequest,
     version: i16,

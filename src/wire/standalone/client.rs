@@ -1,7 +1,7 @@
 //! What the broker knows of the client of a connection: its address, its rights, and its listener.
 
-use alloc::boxed::Box;
 use alloc::string::String;
+use alloc::sync::Arc;
 use core::net::IpAddr;
 use kafka_protocol::messages::RequestHeader;
 
@@ -9,7 +9,7 @@ use super::{BrokerConfig, ConnectionId};
 use crate::metadata::ClusterImage;
 use crate::wire::dispatch::{Context, Operation, Resource};
 
-pub(super) type Authorizer = Box<dyn Fn(Operation, Resource<'_>) -> bool + Send + Sync>;
+pub(super) type Authorizer = Arc<dyn Fn(Operation, Resource<'_>) -> bool + Send + Sync>;
 
 pub(super) struct Client {
     pub(super) connection: ConnectionId,
@@ -21,10 +21,6 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.authorizer.as_ref().is_none_or(|allows| allows(operation, resource))
-    }
-
     /// The host and the port that this client is sent to.
     pub(super) fn advertised<'a>(&'a self, config: &'a BrokerConfig) -> (&'a str, u16) {
         let (host, port) = match &self.advertised {
@@ -40,13 +36,9 @@ impl Client {
         &self,
         header: &RequestHeader,
         image: &ClusterImage,
-        config: &BrokerConfig,
         call: impl FnOnce(&Context<'_>) -> T,
     ) -> T {
-        let compile = |regex: &str| config.compile_regex(regex);
-        let is_valid = |regex: &str| compile(regex).is_some();
-        let context = Context::new(header, self.address, image, 1, 1);
-        let context = context.with_topic_regexes(&is_valid).with_id_patterns(&compile);
+        let context = Context::new(header, self.address, image, 1, 1).with_topic_regexes();
         let context = self.authorizer.as_deref().map_or(context, |it| context.with_authorizer(it));
         call(&context.on_connection(self.connection.0))
     }

@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::client::Client;
@@ -20,7 +21,7 @@ use crate::transaction::{
 };
 use crate::transaction_version::TransactionVersion;
 use crate::wire::dispatch::{AdmissionCall, Call, CallId, Reply, Resource};
-use crate::wire::resolution::Resolution;
+use crate::wire::pattern::Resolver;
 
 /// How many timeouts of each coordinator one poll handles. An expiry of all offsets or transactional ids
 /// comes as many of them.
@@ -38,6 +39,7 @@ pub(super) enum Caller {
 #[derive(Debug)]
 pub(super) struct Coordinators {
     pub(super) groups: GroupShard,
+    pub(super) resolver: Resolver,
     pub(super) transactions: TransactionShard,
     /// Each epoch has producer ids of its own, so none needs a write.
     producer_ids: Range<i64>,
@@ -57,6 +59,7 @@ impl Coordinators {
     pub(super) fn new(config: &BrokerConfig, epoch: i32) -> Self {
         Self {
             groups: GroupShard::new(config.groups.clone(), epoch),
+            resolver: Resolver::default(),
             transactions: TransactionShard::new(config.transactions.clone(), epoch),
             producer_ids: (i64::from(epoch) - 1) << 32..i64::from(epoch) << 32,
             spare_producer_id: None,
@@ -222,7 +225,7 @@ impl Broker {
                         self.reply_to(request, response.into());
                     }
                     GroupOutput::ResolveRegexes { group_id, regexes, .. } => {
-                        self.resolve_regexes(&group_id, &regexes, client);
+                        self.start_resolution(group_id, regexes, client);
                     }
                     // The shard appends its batches itself, and no request reaches a share group.
                     _ => {}
@@ -246,13 +249,31 @@ impl Broker {
         self.coordinators.needs_poll = false;
     }
 
-    fn resolve_regexes(&mut self, group_id: &str, regexes: &[Box<str>], client: Option<&Client>) {
+    /// Without the client it is not known which topics may be seen, and the group tries again.
+    fn start_resolution(
+        &mut self,
+        group_id: Box<str>,
+        regexes: Vec<Box<str>>,
+        client: Option<&Client>,
+    ) {
+        let Some(authorizer) = client.map(|it| it.authorizer.clone()) else {
+            return self.with_groups(|shard, _, env, _| shard.resolved(&group_id, None, env));
+        };
+        let allows = move |operation, resource: Resource<'_>| {
+            authorizer.as_ref().is_none_or(|allows| allows(operation, resource))
+        };
         let image = self.logs.image.clone();
-        let compile = |regex: &str| self.config.compile_regex(regex);
-        let allows =
-            client.map(|it| |operation, resource: Resource<'_>| it.allows(operation, resource));
-        let resolution = Resolution::new(group_id, regexes, &image, compile, allows);
-        self.with_groups(|shard, _, env, _| resolution.report(shard, env));
+        self.coordinators.resolver.start(group_id, regexes, image, allows, self.time);
+    }
+
+    pub(super) fn resolve_regexes(&mut self) {
+        let Coordinators { groups, resolver, .. } = &mut self.coordinators;
+        if !resolver.is_idle() {
+            let (image, random) = (&self.logs.image, &mut *self.random);
+            let env = &mut GroupEnv { now: self.now, time: self.time, image, random };
+            resolver.take_turns(&mut self.regex_budget, groups, env);
+            self.poll_coordinators(None);
+        }
     }
 
     pub(super) fn handle_coordinator_timeouts(&mut self) {

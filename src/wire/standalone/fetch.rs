@@ -76,7 +76,7 @@ impl Broker {
     ) -> Box<Fetch> {
         // The broker knows no principals, so the limit on their sessions applies to each address.
         let principal = FixedState::default().hash_one(client.address);
-        let exchange = client.with_context(header, &self.logs.image, &self.config, |context| {
+        let exchange = client.with_context(header, &self.logs.image, |context| {
             FetchExchange::new(request, principal, context, &mut self.sessions, self.now)
         });
         let mut fetch = Box::new(Fetch {
@@ -129,7 +129,7 @@ impl Broker {
                 return false;
             } else if fetch.granted.is_empty() && core::mem::take(&mut fetch.is_woken) {
                 self.release_reads(connection);
-                connection.client.with_context(header, &self.logs.image, &self.config, |context| {
+                connection.client.with_context(header, &self.logs.image, |context| {
                     fetch.exchange.read_again(context, &mut self.sessions);
                 });
                 self.find_sizes(fetch);
@@ -211,10 +211,9 @@ impl Broker {
     ) -> Result<Vec<Bytes>, WireError> {
         self.sessions.unwatch(RequestId(connection.id.0));
         let mut random: &mut dyn Random = &mut *self.random;
-        let outcome =
-            connection.client.with_context(header, &self.logs.image, &self.config, |context| {
-                fetch.exchange.finish(context, &mut self.sessions, &mut random, 0, self.now)
-            });
+        let outcome = connection.client.with_context(header, &self.logs.image, |context| {
+            fetch.exchange.finish(context, &mut self.sessions, &mut random, 0, self.now)
+        });
         outcome.encode()
     }
 }

@@ -1,6 +1,8 @@
 //! Frames in, and frames out. `dispatch` does all that is between.
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use core::net::IpAddr;
 use core::ops::RangeInclusive;
@@ -12,13 +14,12 @@ use crate::events::{info, warn};
 use crate::request_id::RequestId;
 use crate::time::Clock;
 use crate::wire::dispatch::{self, Call, Context, Exchange, Operation, Reply, Resource};
-use crate::wire::resolution::Resolution;
 use crate::wire::{Preamble, WireError, decode_request, encode_response};
 
 /// The last version of `OffsetCommit` and `OffsetFetch` that has the names of topics.
 const OFFSETS_WITH_NAMES: i16 = 9;
 
-type Authorizer = Box<dyn Fn(Operation, Resource<'_>) -> bool + Send + Sync>;
+type Authorizer = Arc<dyn Fn(Operation, Resource<'_>) -> bool + Send + Sync>;
 
 /// A request without a response yet. It does not keep the frame, since it can wait for minutes.
 pub(super) struct Request {
@@ -66,8 +67,9 @@ impl StoredGroups {
     /// after the response. Limit the size of frames too, since [decoding](decode_request) amplifies it.
     ///
     /// `authorizer` returns whether the principal of this request may perform an operation. It is called
-    /// for [the checks of Kafka](crate::wire::group#access-control), and kept until the response. A
-    /// broker without ACLs passes `|_, _| true`.
+    /// for [the checks of Kafka](crate::wire::group#access-control), and kept until the response, or
+    /// until the regular expressions of a heartbeat are resolved. A broker without ACLs passes
+    /// `|_, _| true`.
     pub fn request(
         &mut self,
         id: RequestId,
@@ -84,7 +86,7 @@ impl StoredGroups {
                 "two open requests have one id, so a client can get the response of another"
             );
         }
-        match self.decode(id, frame, client, Box::new(authorizer)) {
+        match self.decode(id, frame, client, Arc::new(authorizer)) {
             Ok(request) => {
                 self.last_id += 1;
                 self.advance(self.last_id, request, clock);
@@ -117,8 +119,7 @@ impl StoredGroups {
             });
         }
         let (header, body) = decode_request(frame)?;
-        let is_valid = |regex: &str| (self.compile_regex)(regex).is_some();
-        let context = self.context(&header, client, &authorizer).with_topic_regexes(&is_valid);
+        let context = self.context(&header, client, &authorizer).with_topic_regexes();
         let exchange = Exchange::new(body, &context).map_err(|_| unsupported())?;
         Ok(Request { id, preamble, client, authorizer, exchange })
     }
@@ -130,7 +131,7 @@ impl StoredGroups {
         client: IpAddr,
         authorizer: &'a Authorizer,
     ) -> Context<'a> {
-        Context::new(header, client, &self.inputs.image, 1, 0).with_authorizer(authorizer)
+        Context::new(header, client, &self.inputs.image, 1, 0).with_authorizer(&**authorizer)
     }
 
     /// Starts the calls of a request, and responds if none has to wait.
@@ -181,16 +182,24 @@ impl StoredGroups {
     }
 
     /// The coordinator asks for this before it responds to `call`, so its authorizer is still known.
-    pub(super) fn resolve_regexes(
+    pub(super) fn start_resolution(
         &mut self,
         call: RequestId,
-        group_id: &str,
-        regexes: &[Box<str>],
+        group_id: Box<str>,
+        regexes: Vec<Box<str>>,
         clock: &dyn Clock,
     ) {
         let request = self.calls.get(&call).and_then(|(key, _)| self.requests.get(key));
-        let (image, allows) = (self.inputs.image.clone(), request.map(|it| &it.authorizer));
-        Resolution::new(group_id, regexes, &image, &self.compile_regex, allows)
-            .report(&mut self.shard, &mut self.inputs.env(clock));
+        let Some(authorizer) = request.map(|it| Arc::clone(&it.authorizer)) else {
+            return self.shard.resolved(&group_id, None, &mut self.inputs.env(clock));
+        };
+        let allows = move |operation, resource: Resource<'_>| authorizer(operation, resource);
+        self.resolver.start(
+            group_id,
+            regexes,
+            self.inputs.image.clone(),
+            allows,
+            clock.timestamp(),
+        );
     }
 }

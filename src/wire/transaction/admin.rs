@@ -59,7 +59,7 @@ pub fn transaction_state(
 ///     now: Timestamp,
 /// ) -> Result<ListTransactionsResponse, TransactionError> {
 ///     let filters = ListFilters::new(request);
-///     // A real host compiles `filters.pattern()` with an RE2-compatible regex engine.
+///     // A real host compiles `filters.pattern()` with `wire::pattern::Pattern`.
 ///     let matches = |id: &str| filters.pattern().is_none_or(|pattern| id == pattern);
 ///     let filter = filters.filter(&matches);
 ///     let listed = coordinator.list(&filter, now)?;
@@ -98,21 +98,26 @@ impl<'m> ListFilters<'m> {
         }
     }
 
-    /// The regular expression that a whole transactional id has to match. It has RE2's syntax,
-    /// since Kafka compiles it with RE2J: use an engine that does not backtrack. A host rejects an
-    /// invalid pattern with `INVALID_REGULAR_EXPRESSION`.
+    /// The regular expression that a whole transactional id has to match. Compile it with
+    /// [`Pattern`](crate::wire::pattern::Pattern). A host rejects an invalid or too costly pattern
+    /// with `INVALID_REGULAR_EXPRESSION`.
     pub const fn pattern(&self) -> Option<&'m str> {
         self.pattern
     }
 
-    /// Converts to owned filters that all coordinators of a broker can share. The result records
-    /// only whether there is a pattern, and drops the unknown states.
+    /// Converts to owned filters that all coordinators of a broker can share. The result has
+    /// neither the pattern nor the unknown states.
     pub(in crate::wire) fn into_shared(self) -> ListFilters<'static> {
-        let Self { mut producer_ids, states, longer_than_ms, pattern, .. } = self;
+        let Self { mut producer_ids, states, longer_than_ms, .. } = self;
         // Each coordinator sorts a copy of the ids, which is O(n) if they are already sorted.
         producer_ids.sort_unstable();
-        let (pattern, unknown_states) = (pattern.map(|_| ""), Vec::new());
-        ListFilters { producer_ids, states, unknown_states, longer_than_ms, pattern }
+        ListFilters {
+            producer_ids,
+            states,
+            unknown_states: Vec::new(),
+            longer_than_ms,
+            pattern: None,
+        }
     }
 
     /// The filter for [`list`](crate::transaction::TransactionCoordinator::list). `matches` returns

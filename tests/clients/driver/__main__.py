@@ -350,6 +350,10 @@ def with_files(run_scenario, kinds, options, program):
             run_scenario("refusals-diskless", refusals.of_diskless, transformers, start=holding)
     if is_example and JAVA in kinds and CONFLUENT in kinds:
         run_scenario("host-stored-groups", stored_groups.kills, start=stored_groups.Example)
+    if is_example and (consumers := [kind for kind in kinds if kind in pattern.LARGE_OR_QUOTED]):
+        starts = {"diskless": partial(standalone.Example, "diskless"), "broker-layer": partial(broker_layer.Brokers, 1)}
+        for name, start in starts.items():
+            run_scenario(f"regexes-{name}", pattern.on_the_broker, consumers, start=start)
     if is_example:
         broker_layer.run_scenarios(run_scenario, kinds)
         linked.run_scenarios(run_scenario, kinds, is_selected=bool(options.only))

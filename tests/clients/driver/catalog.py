@@ -55,6 +55,7 @@ DESCRIPTIONS: Descriptions = {
     "next-generation": groups.consumer_protocol,
     "rolling": rolling.rolling,
     "pattern": pattern.pattern,
+    "regexes": pattern.on_the_broker,
     "static-members": static_members.restarts,
     "own-tests": own_tests.franz_go,
     "share": share.java_clients,

@@ -4,7 +4,8 @@ A member responds like a client of `client.py`, and executes other commands:
 
     subscribe TOPIC ...                          what it consumes from now on
     poll POLLS ENOUGH                            as in `client.py`
-    match PATTERN                                consumes the topics that match; Java and confluent-kafka only
+    match PATTERN ...                            consumes the topics that match; Java, which takes one pattern, and
+                                                 confluent-kafka only
     grow TOPIC PARTITIONS                        gives the topic more partitions; Java and confluent-kafka only
     assignment                                   prints `assigned TOPIC PARTITION` for each partition that it has
     state                                        prints `found STATE` for its group; Java and confluent-kafka only

@@ -1,11 +1,14 @@
-"""A regex subscription that initially matches no topic, and the list of topics that the client receives."""
+"""Regex subscriptions: one that initially matches no topic, and those that only RE2J's syntax and limits allow."""
 
 from client import Batch
 from groups import check_balance, consume
+from kinds import CONFLUENT, JAVA
 
 # A client that matches the regex itself does so at each metadata refresh.
 SHORT_INTERVALS = {"classic": ["topic.metadata.refresh.interval.ms=500", "heartbeat.interval.ms=500"]}
 SHORT_INTERVALS["consumer"] = SHORT_INTERVALS["classic"][:1]
+# The first is what `Pattern.quote` returns. librdkafka joins all its patterns into one.
+LARGE_OR_QUOTED = {JAVA: [r"\Qtenant-229.\E.*"], CONFLUENT: [rf"tenant-{it:03}\..*" for it in range(230)]}
 
 
 def pattern(report, broker, launcher, kind):
@@ -39,4 +42,22 @@ def pattern(report, broker, launcher, kind):
         existing |= {second.topic, other.topic}
         listed = {topic for (topic,) in client.do("topics")}
         report.check(f"{what}: lists the topics that are there", listed == existing, listed)
+    client.quit()
+
+
+def on_the_broker(report, broker, launcher, kinds):
+    """With the consumer protocol, on `diskless` and `examples/broker_layer`: confluent-kafka subscribes to 230
+    patterns, and the Java client to one with `\\Q` and `\\E`. Each consumes the topic that matches, and no other.
+    """
+    client = launcher(kinds[0])
+    matching, other = (Batch(topic, 2, 0, 20, "n") for topic in ("tenant-229.events", "tenant-229-events"))
+    for batch in (matching, other):
+        client.do("create", batch.topic, batch.partitions)
+        batch.produced_by(client)
+    for kind in kinds:
+        group = launcher.group(kind, f"patterns-{kind.name}", "consumer")
+        group.join(*LARGE_OR_QUOTED[kind], command="match")
+        check_balance(report, kind.name, "gets the topic that matches", group, (matching.topic, 2))
+        consume(report, kind.name, "and what is in it", group, matching)
+        group.leave(group.members[0])
     client.quit()

@@ -34,9 +34,9 @@ class Member:
     def subscribe(self, topics):
         self._consumer.subscribe(topics)
 
-    def match(self, pattern):
+    def match(self, patterns):
         """This client treats a topic name that starts with ^ as a regular expression."""
-        self._consumer.subscribe(["^" + pattern])
+        self._consumer.subscribe(["^" + pattern for pattern in patterns])
 
     def poll(self, timeout_ms):
         for message in self._consumer.consume(num_messages=500, timeout=timeout_ms / 1000):

@@ -20,8 +20,8 @@ def _execute(consumer, words):
     match words:
         case ["subscribe", *topics]:
             consumer.subscribe(topics)
-        case ["match", pattern]:
-            consumer.match(pattern)
+        case ["match", *patterns]:
+            consumer.match(patterns)
         case ["poll", polls, enough]:
             _poll(consumer, int(polls), int(enough))
         case ["assignment"]:

@@ -5,7 +5,7 @@ use crate::net::Listener;
 use crate::peers::ForwardedClient;
 use crate::topics::Topics;
 use kafka_coordination::ErrorCode;
-use kafka_coordination::access::{Operation, Resource};
+use kafka_coordination::access::{Authorizer, Operation, Resource};
 use kafka_coordination::metadata::CoordinatorType;
 use kafka_coordination::wire::cluster::ClusterView;
 use kafka_coordination::wire::dispatch::Context;
@@ -28,6 +28,8 @@ pub(crate) struct Requester<'a> {
     pub(crate) listener: &'a Listener,
     /// `None` if the broker has no authorizer.
     pub(crate) hook: Option<Hook<'a>>,
+    /// The ACLs behind `hook`, if the client has logged in.
+    pub(crate) authorizer: Option<&'a Arc<Authorizer>>,
     pub(crate) meter: &'a Meter<'a>,
 }
 
@@ -35,6 +37,19 @@ impl<'a> Requester<'a> {
     /// Decides without logging: for an entry that a list omits, or the first of two alternatives.
     pub(crate) fn allows(self, operation: Operation, resource: Resource<'_>) -> bool {
         self.hook.is_none_or(|allows| allows(operation, resource))
+    }
+
+    /// [`allows`](Self::allows), for work that outlasts the request.
+    pub(crate) fn to_owned_hook(
+        self,
+    ) -> impl Fn(Operation, Resource<'_>) -> bool + Send + Sync + use<> {
+        let (principal, address) = (Arc::clone(self.principal), self.address);
+        let (authorizer, allows_all) = (self.authorizer.cloned(), self.hook.is_none());
+        move |operation, resource| {
+            let permissions =
+                authorizer.as_ref().and_then(|it| it.client(&principal, address).ok());
+            permissions.map_or(allows_all, |it| it.allows(operation, resource))
+        }
     }
 
     /// Decides, and logs a denial as `wire::dispatch` does.

@@ -7,8 +7,8 @@
 use super::environment::Environment;
 use super::file::{self, ConfigError, ConfigFile, MAX_FILE_BYTES, NO_PLUGINS, Setting};
 use super::properties;
-use crate::pattern::{Alphabet, Pattern};
-use std::cell::Cell;
+use kafka_coordination::wire::pattern::Pattern;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fs;
@@ -31,7 +31,7 @@ enum Provider {
     File(AllowedPaths),
     Directory(AllowedPaths),
     /// With the names that may be read.
-    EnvVar(Pattern),
+    EnvVar(Box<RefCell<Pattern>>),
     /// With the reason, and its fix.
     Unusable(String),
 }
@@ -127,10 +127,12 @@ impl Providers {
             Provider::EnvVar(_) if !path.is_empty() => {
                 Err("expected ${PROVIDER:VARIABLE}, without a path or a default".to_owned())
             }
-            Provider::EnvVar(allowed) if !allowed.matches(key) => Err(format!(
-                "the environment variable {shown_key} is not allowed. Add it to the provider's \
+            Provider::EnvVar(allowed) if allowed.borrow_mut().matches(key) != Some(true) => {
+                Err(format!(
+                    "the environment variable {shown_key} is not allowed. Add it to the provider's \
                  param.allowlist.pattern"
-            )),
+                ))
+            }
             Provider::EnvVar(_) => self.environment.get(key).map(str::to_owned).ok_or_else(|| {
                 format!("the environment variable {shown_key} is not set. Set it as for Kafka")
             }),
@@ -178,7 +180,8 @@ impl Provider {
                 let regex = get("param.allowlist.pattern").map_or(".*", |it| it.value);
                 let reason = "the provider's param.allowlist.pattern is invalid. Write it without \
                               look-around, back references and possessive quantifiers";
-                Pattern::new(regex, Alphabet::Unicode)
+                Pattern::new(regex)
+                    .map(|it| Box::new(RefCell::new(it)))
                     .map_or_else(|| Self::Unusable(reason.to_owned()), Self::EnvVar)
             }
             _ => Self::Unusable(format!(

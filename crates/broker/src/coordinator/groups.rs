@@ -5,26 +5,25 @@ use super::descriptions::Descriptions;
 use super::end_offsets::{self, Bound};
 use super::persister::Persister;
 use super::plugin::{Plugin, StallPoint};
-use super::regexes;
 use super::runtime::{Coordinator, CoordinatorContext};
 use crate::access::Requester;
 use crate::config::{group, overrides_in};
 use crate::peers::BrokerPool;
 use crate::random::SystemRandom;
 use crate::storage::Priority;
-use crate::tasks::Spawner;
+use crate::tasks::{Spawner, block};
 use crate::topics::MetadataCache;
-use kafka_coordination::access::{Operation, Resource};
 use kafka_coordination::broker::GroupShard;
-use kafka_coordination::group::{
-    GroupConfig, GroupEnv, GroupOutput, GroupStats, ResolvedExpressions,
-};
+use kafka_coordination::group::{GroupConfig, GroupEnv, GroupOutput, GroupStats};
 use kafka_coordination::metadata::{
     ClusterImage, ConfigResourceType, CoordinatorType, ImageChanges,
 };
 use kafka_coordination::topology::TopologyConfig;
+use kafka_coordination::wire::pattern::Resolver;
 use kafka_coordination::{Clock, RequestId, SystemClock};
 use std::sync::Arc;
+use tokio::sync::Mutex;
+use tokio::task::yield_now;
 use tracing::error;
 
 /// The configs and the topology description plugin that all group coordinators share.
@@ -49,6 +48,8 @@ pub(super) struct Shared {
 #[derive(Debug)]
 pub(super) struct GroupShardState {
     shard: GroupShard,
+    /// It has a lock of its own, so that requests do not wait while it matches.
+    resolver: Arc<Mutex<Resolver>>,
     /// The topology description plugin, in a cluster.
     pub(super) descriptions: Option<Descriptions>,
     /// The latest metadata image that the shard has received.
@@ -86,7 +87,7 @@ impl GroupShardState {
         &mut self,
         call: impl FnOnce(&mut GroupShard, Option<&mut Descriptions>, &mut GroupEnv<'_>) -> T,
     ) -> T {
-        let Self { shard, descriptions, image, random, clock } = self;
+        let Self { shard, descriptions, image, random, clock, .. } = self;
         let (now, time) = (clock.monotonic(), clock.timestamp());
         call(shard, descriptions.as_mut(), &mut GroupEnv { now, time, image, random })
     }
@@ -119,6 +120,7 @@ impl Coordinator for GroupShardState {
         let mut state = Self {
             descriptions: shared.plugin.is_none().then(descriptions),
             shard: GroupShard::with_topology(config, topology, epoch),
+            resolver: Arc::default(),
             image: image.clone(),
             random,
             clock,
@@ -169,28 +171,46 @@ pub(super) fn execute_for(
             execute_later(Arc::clone(context), output);
             continue;
         };
-        let Some(image) = context.with(|state| state.image.clone()) else { break };
-        let mut report = |resolved: Option<&ResolvedExpressions<'_>>| {
-            new_outputs.extend(context.poll_after(Priority::Normal, |state| {
-                state.with_env(|it, env| it.resolved(&group_id, resolved, env));
-            }));
-        };
         let Some((_, requester)) = client.filter(|(id, _)| *id == request) else {
-            report(None);
+            new_outputs.extend(context.poll_after(Priority::Normal, |state| {
+                state.with_env(|it, env| it.resolved(&group_id, None, env));
+            }));
             continue;
         };
-        let is_visible =
-            |topic: &str| requester.allows(Operation::Describe, Resource::Topic(topic));
-        regexes::resolve(
-            &group_id,
-            &regexes,
-            &image,
-            is_visible,
-            context.clock.timestamp(),
-            report,
-        );
+        let inputs = context.with(|state| (Arc::clone(&state.resolver), state.image.clone()));
+        let Some((resolver, image)) = inputs else { break };
+        let (allows, time) = (requester.to_owned_hook(), context.clock.timestamp());
+        let context = Arc::clone(context);
+        context.shared.spawner.clone().spawn(async move {
+            let mut locked = resolver.lock().await;
+            let has_task = !locked.is_idle();
+            locked.start(group_id, regexes, image, allows, time);
+            drop(locked);
+            if !has_task {
+                run_resolver(&context, &resolver).await;
+            }
+        });
     }
     new_outputs
+}
+
+/// Gives the groups their turns, until none is left or the coordinator has resigned.
+async fn run_resolver(
+    context: &Arc<CoordinatorContext<GroupShardState>>,
+    resolver: &Mutex<Resolver>,
+) {
+    while context.with(|_| ()).is_some() {
+        let mut resolver = resolver.lock().await;
+        block(|| resolver.advance());
+        context.update(Priority::Normal, |state| {
+            state.with_env(|shard, env| resolver.report(shard, env));
+        });
+        if resolver.is_idle() {
+            return;
+        }
+        drop(resolver);
+        yield_now().await;
+    }
 }
 
 /// Starts an output of a share group, whose result another task reports.

@@ -215,7 +215,7 @@ impl Broker {
             &mut *self.random,
         );
         let respond = |context: &Context<'_>| respond(&mut planner, context);
-        let response = client.with_context(header, &self.logs.image, &self.config, respond);
+        let response = client.with_context(header, &self.logs.image, respond);
         let plan = planner.finish();
         (self.queue_plan(plan), response)
     }

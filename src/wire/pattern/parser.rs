@@ -3,17 +3,47 @@
 //! Only full matches are needed, so captures and greediness are parsed and discarded. Each function
 //! returns `None` if the regex is invalid or exceeds a limit.
 
-use super::Alphabet;
-use super::classes::{perl, posix, range, unicode};
-use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, Hir, Look, Repetition};
-use std::collections::HashSet;
+use alloc::borrow::ToOwned;
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::string::ToString;
+use alloc::vec;
+use alloc::vec::Vec;
+use regex_syntax::hir::{ClassUnicode, ClassUnicodeRange};
 
+use super::classes::{foldable, perl, posix, range, unicode};
+
+/// Kafka's limit on a string in a request.
+const MAX_REGEX_BYTES: usize = i16::MAX as usize;
 /// RE2J's limit on `{n,m}`.
 const MAX_REPEAT: u32 = 1_000;
-/// The maximum nesting depth of groups. The parser and the engine's compiler are recursive.
+/// The maximum nesting depth of groups. The parser and the compiler are recursive.
 const MAX_DEPTH: usize = 100;
 /// The work limit for character classes, counted in ranges and case-folded characters.
-const MAX_CLASS_WORK: usize = 2_000_000;
+const MAX_CLASS_WORK: usize = 300_000;
+/// The work of looking up a Unicode class by its name.
+const LOOKUP_WORK: usize = 100;
+
+/// An assertion about the characters on both sides of a position.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Look {
+    TextStart,
+    TextEnd,
+    LineStart,
+    LineEnd,
+    WordBoundary,
+    NoWordBoundary,
+}
+
+/// A parsed regex. The `Hir` of `regex-syntax` simplifies itself, which can take quadratic time.
+#[derive(Debug)]
+pub(super) enum Node {
+    Class(ClassUnicode),
+    Look(Look),
+    Concatenation(Vec<Self>),
+    Alternation(Vec<Self>),
+    Repetition { min: u32, max: Option<u32>, node: Box<Self> },
+}
 
 #[derive(Clone, Copy, Default)]
 struct Flags {
@@ -22,30 +52,26 @@ struct Flags {
     dot_matches_newline: bool,
 }
 
+#[derive(Default)]
 struct Parser<'a> {
     rest: &'a str,
+    /// The length of the input from its last `:]` on, so that no `[:` has to search for one.
+    last_posix_end: Option<usize>,
     flags: Flags,
-    /// The possible input characters. Classes are restricted to them, to keep `\pL{200}` small.
-    alphabet: ClassUnicode,
-    group_names: HashSet<&'a str>,
+    group_names: BTreeSet<&'a str>,
     depth: usize,
     class_work: usize,
 }
 
-pub(super) fn parse(regex: &str, alphabet: Alphabet) -> Option<Hir> {
-    let alphabet = match alphabet {
-        Alphabet::Ascii => {
-            // Include the long s and the Kelvin sign, which case-fold to ASCII letters.
-            let mut ascii = range(0, 0x7f);
-            ascii.case_fold_simple();
-            ascii
-        }
-        Alphabet::Unicode => range(0, char::MAX.into()),
-    };
-    let (flags, group_names) = (Flags::default(), HashSet::new());
-    let mut parser = Parser { rest: regex, flags, alphabet, group_names, depth: 0, class_work: 0 };
+/// Returns the regex, and the work that its classes have taken.
+pub(super) fn parse(regex: &str) -> Option<(Node, usize)> {
+    if regex.len() > MAX_REGEX_BYTES {
+        return None;
+    }
+    let last_posix_end = regex.rfind(":]").map(|at| regex.len() - at);
+    let mut parser = Parser { rest: regex, last_posix_end, ..Parser::default() };
     let parsed = parser.alternation()?;
-    parser.rest.is_empty().then_some(parsed)
+    parser.rest.is_empty().then_some((parsed, parser.class_work))
 }
 
 impl<'a> Parser<'a> {
@@ -68,15 +94,15 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses alternatives up to the end of the group.
-    fn alternation(&mut self) -> Option<Hir> {
+    fn alternation(&mut self) -> Option<Node> {
         let mut branches = vec![self.concatenation()?];
         while self.eat("|") {
             branches.push(self.concatenation()?);
         }
-        Some(Hir::alternation(branches))
+        Some(Node::Alternation(branches))
     }
 
-    fn concatenation(&mut self) -> Option<Hir> {
+    fn concatenation(&mut self) -> Option<Node> {
         let mut parts = Vec::new();
         // Whether the last token was a repetition, and the part count after the last repetition.
         let (mut follows_repetition, mut len_after_repetition) = (false, 0);
@@ -95,11 +121,11 @@ impl<'a> Parser<'a> {
                 self.descend()?;
             }
             self.eat("?");
-            let sub = Box::new(parts.pop()?);
-            parts.push(Hir::repetition(Repetition { min, max, greedy: true, sub }));
+            let node = Box::new(parts.pop()?);
+            parts.push(Node::Repetition { min, max, node });
             (follows_repetition, len_after_repetition) = (true, parts.len());
         }
-        Some(Hir::concat(parts))
+        Some(Node::Concatenation(parts))
     }
 
     fn descend(&mut self) -> Option<()> {
@@ -133,40 +159,38 @@ impl<'a> Parser<'a> {
 
     /// Parses the next atom, and appends it to `parts`. A flag group appends nothing, and `\Q…\E`
     /// appends one part for each character.
-    fn atom(&mut self, parts: &mut Vec<Hir>) -> Option<()> {
+    fn atom(&mut self, parts: &mut Vec<Node>) -> Option<()> {
         let (start, end) = if self.flags.multi_line {
-            (Look::StartLF, Look::EndLF)
+            (Look::LineStart, Look::LineEnd)
         } else {
-            (Look::Start, Look::End)
+            (Look::TextStart, Look::TextEnd)
         };
         let assertions = [
             ("^", start),
             ("$", end),
-            (r"\A", Look::Start),
-            (r"\z", Look::End),
-            (r"\b", Look::WordAscii),
-            (r"\B", Look::WordAsciiNegate),
+            (r"\A", Look::TextStart),
+            (r"\z", Look::TextEnd),
+            (r"\b", Look::WordBoundary),
+            (r"\B", Look::NoWordBoundary),
         ];
         if let Some((_, look)) = assertions.into_iter().find(|(token, _)| self.eat(token)) {
-            parts.push(Hir::look(look));
+            parts.push(Node::Look(look));
         } else if self.eat("(") {
             self.group(parts)?;
         } else if self.eat(r"\Q") {
             let quoted =
-                self.consume_through(r"\E").unwrap_or_else(|| std::mem::take(&mut self.rest));
+                self.consume_through(r"\E").unwrap_or_else(|| core::mem::take(&mut self.rest));
             for literal in quoted.chars().map(u32::from) {
-                parts.push(Hir::class(Class::Unicode(
-                    self.finish_class(range(literal, literal), false)?,
-                )));
+                parts.push(Node::Class(self.finish_class(range(literal, literal), false)?));
             }
         } else {
-            parts.push(Hir::class(Class::Unicode(self.class()?)));
+            parts.push(Node::Class(self.class()?));
         }
         Some(())
     }
 
     /// Parses a group after its `(`.
-    fn group(&mut self, parts: &mut Vec<Hir>) -> Option<()> {
+    fn group(&mut self, parts: &mut Vec<Node>) -> Option<()> {
         let outer_flags = self.flags;
         if self.eat("?P<") || self.eat("?<") {
             let name = self.consume_through(">")?;
@@ -221,19 +245,20 @@ impl<'a> Parser<'a> {
     /// Parses a bracketed class after its `[`.
     fn bracketed_class(&mut self) -> Option<ClassUnicode> {
         let is_negated = self.eat("^");
-        let mut class = ClassUnicode::empty();
+        let mut ranges = Vec::new();
         // A `]` that comes first is a literal.
         loop {
-            class.union(&self.bracketed_item()?);
-            self.add_class_work(class.ranges().len())?;
+            ranges.extend_from_slice(self.bracketed_item()?.ranges());
             if self.eat("]") {
-                return Some(self.negated_if(class, is_negated));
+                return Some(negated_if(ClassUnicode::new(ranges), is_negated));
             }
         }
     }
 
     fn bracketed_item(&mut self) -> Option<ClassUnicode> {
-        if self.rest.starts_with("[:") && self.rest.contains(":]") {
+        if self.rest.starts_with("[:")
+            && self.last_posix_end.is_some_and(|it| it <= self.rest.len())
+        {
             let name = self.consume_through(":]")?.strip_prefix("[:")?;
             let (name, is_negated) = without_caret(name);
             return self.finish_class(posix(name)?, is_negated);
@@ -266,6 +291,7 @@ impl<'a> Parser<'a> {
             self.next()?.to_string()
         };
         let (name, has_caret) = without_caret(&name);
+        self.add_class_work(LOOKUP_WORK)?;
         self.finish_class(unicode(name)?, is_negated != has_caret)
     }
 
@@ -302,30 +328,29 @@ impl<'a> Parser<'a> {
         u32::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'))
     }
 
-    /// Restricts a class to the alphabet, case-folds it if the flag `i` is set, and then negates it
-    /// if `is_negated`.
+    /// Case-folds a class if the flag `i` is set, and then negates it if `is_negated`.
     fn finish_class(&mut self, mut class: ClassUnicode, is_negated: bool) -> Option<ClassUnicode> {
         self.add_class_work(class.ranges().len())?;
-        class.intersect(&self.alphabet);
         if self.flags.ignore_case {
-            self.add_class_work(class.iter().map(ClassUnicodeRange::len).sum())?;
-            class.case_fold_simple();
+            let mut folded = foldable(&class);
+            self.add_class_work(folded.iter().map(ClassUnicodeRange::len).sum())?;
+            folded.case_fold_simple();
+            class.union(&folded);
         }
-        Some(self.negated_if(class, is_negated))
-    }
-
-    fn negated_if(&self, mut class: ClassUnicode, is_negated: bool) -> ClassUnicode {
-        if is_negated {
-            class.negate();
-            class.intersect(&self.alphabet);
-        }
-        class
+        Some(negated_if(class, is_negated))
     }
 
     fn add_class_work(&mut self, class_work: usize) -> Option<()> {
         self.class_work += class_work;
         (self.class_work <= MAX_CLASS_WORK).then_some(())
     }
+}
+
+fn negated_if(mut class: ClassUnicode, is_negated: bool) -> ClassUnicode {
+    if is_negated {
+        class.negate();
+    }
+    class
 }
 
 fn without_caret(name: &str) -> (&str, bool) {

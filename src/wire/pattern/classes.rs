@@ -1,5 +1,6 @@
 //! The named character classes of RE2J.
 
+use alloc::format;
 use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, HirKind, Literal};
 
 /// Unicode's general categories, except surrogates.
@@ -14,6 +15,20 @@ pub(super) fn range(first: u32, last: u32) -> ClassUnicode {
     let first = char::from_u32(first).unwrap_or('\u{e000}');
     let last = char::from_u32(last).unwrap_or('\u{d7ff}');
     ClassUnicode::new((first <= last).then(|| ClassUnicodeRange::new(first, last)))
+}
+
+/// The part of a class that can have another case in RE2J. Folding visits each character of it.
+pub(super) fn foldable(class: &ClassUnicode) -> ClassUnicode {
+    let blocks = [
+        ('A', '\u{2dff}'),
+        ('\u{a640}', '\u{abff}'),
+        ('\u{ff21}', '\u{ff5a}'),
+        ('\u{10400}', '\u{1044f}'),
+    ];
+    let mut part =
+        ClassUnicode::new(blocks.map(|(first, last)| ClassUnicodeRange::new(first, last)));
+    part.intersect(class);
+    part
 }
 
 /// A class of ASCII characters, given as the first and last character of each range.

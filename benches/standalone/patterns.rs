@@ -1,0 +1,118 @@
+//! The longest calls that a regular expression causes, for usual ones and for the worst ones known.
+
+use crate::client::text;
+use crate::coordinator_client::{consumer_join, init_producer_id};
+use crate::host::{Host, config, frame};
+use crate::timing::{is_measuring, print_median};
+use kafka_coordination::group::GroupConfig;
+use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+use kafka_coordination::wire::kafka_protocol::messages::ListTransactionsRequest;
+use kafka_coordination::wire::stored_groups::{StoredGroups, StoredGroupsOutput as Output};
+use kafka_coordination::{
+    Clock, ManualClock, RequestId, SeededRandom, Timestamp, TopicId, WriteOutcome,
+};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+const TOPICS: usize = 100_000;
+const SAMPLES: usize = 5;
+/// The worst resolutions would take hours, and their later steps are like these.
+const MAX_STEPS: usize = 60;
+
+fn patterns() -> [(&'static str, String); 12] {
+    let joined = |one: fn(usize) -> String| (0..1_000).map(one).collect::<Vec<_>>().join("|");
+    [
+        ("a prefix", r"tenant-007\..*".into()),
+        ("all names", ".*".into()),
+        ("1,000 prefixes", joined(|it| format!(r"(^tenant-{it:03}\..*)"))),
+        ("1,000 infixes", joined(|it| format!(r".*-{it:03}\..*"))),
+        ("4,000 loops", "(?:(?:.*){1000}){4}x".into()),
+        ("a million states", ".*a.{20}".into()),
+        ("the most loops, a million states", "(?:(?:.*){1000}){21}a.{20}".into()),
+        ("the most assertions, a million states", r"(?:(?:.*\B?){1000}){13}a.{20}".into()),
+        ("the most classes", format!("(?i){}", r"\W".repeat(30) + &"[k-s]?".repeat(5_400))),
+        ("the most Unicode classes", format!("{}.*a.{{20}}", r"\PL*\pL*".repeat(190))),
+        ("the largest class", format!("[{}]", r"\pL".repeat(380))),
+        ("the longest", format!("(?i){}", "k".repeat(32_763))),
+    ]
+}
+
+/// Letters without a short period.
+fn irregular(seed: usize, len: usize, letters: [char; 2]) -> String {
+    let bit = |at: usize| (seed + at).wrapping_pow(3) % 1_000_003 % 2;
+    (0..len).map(|at| letters[bit(at)]).collect()
+}
+
+/// Each name has 249 bytes.
+fn image() -> ClusterImage {
+    let (mut image, mut delta) = (ClusterImage::new(), ImageDelta::new(0));
+    for (number, id) in (0..TOPICS).zip(1..) {
+        let rest = irregular(number * 7, 235, ['a', 'b']);
+        let name = format!("tenant-{:03}.{:02}.{rest}", number / 100, number % 100);
+        delta.create_topic(TopicId::from_u128(id), name.as_str());
+    }
+    image.apply(&delta).unwrap();
+    image
+}
+
+fn timed(call: impl FnOnce()) -> Duration {
+    let start = Instant::now();
+    call();
+    start.elapsed()
+}
+
+/// Polls until there is no output.
+fn step(groups: &mut StoredGroups, clock: &ManualClock) {
+    while let Some(output) = groups.poll(clock) {
+        match output {
+            Output::Load => groups.loaded(&BTreeMap::<Vec<u8>, Vec<u8>>::new(), clock).unwrap(),
+            Output::Import => _ = groups.import([], clock).unwrap(),
+            Output::Write(write) => groups.written(write, WriteOutcome::Stored, clock),
+            Output::Respond { .. } | Output::Disconnect { .. } => {}
+        }
+    }
+}
+
+/// Returns the time of the heartbeat, and that of the longest step of its resolution.
+fn subscribe(image: &ClusterImage, regex: &str) -> (Duration, Duration) {
+    let (clock, random) = (&ManualClock::new(Timestamp::from_millis(0)), SeededRandom::new(1));
+    let mut groups =
+        StoredGroups::new(GroupConfig::default(), image.clone(), 13, random, clock).unwrap();
+    step(&mut groups, clock);
+    let join = frame(1, 0, consumer_join("g", &[]).with_subscribed_topic_regex(Some(text(regex))));
+    let heartbeat =
+        timed(|| groups.request(RequestId(0), join, [127, 0, 0, 1].into(), |_, _| true, clock));
+    let steps = (0..MAX_STEPS).map_while(|_| {
+        let is_due = groups.next_deadline().is_some_and(|it| it <= clock.monotonic());
+        is_due.then(|| timed(|| step(&mut groups, clock)))
+    });
+    let longest = steps.max().unwrap();
+    assert_eq!(groups.stats().members, 1, "{regex:.40}");
+    (heartbeat, longest)
+}
+
+fn list(id: &str, regex: &str) -> Duration {
+    let mut host = Host::new(config());
+    assert_eq!(host.request(4, init_producer_id(Some(id))).error_code, 0);
+    let request =
+        ListTransactionsRequest::default().with_transactional_id_pattern(Some(text(regex)));
+    timed(|| drop(host.request(2, request)))
+}
+
+pub(crate) fn longest_calls() {
+    if !is_measuring("patterns/") {
+        return;
+    }
+    let image = image();
+    let ids =
+        [("ASCII", irregular(0, 32_000, ['a', 'b'])), ("other", irregular(0, 16_000, ['a', 'é']))];
+    for (name, regex) in patterns() {
+        let samples = [(); SAMPLES].map(|()| subscribe(&image, &regex));
+        print_median(&format!("patterns/{name}/heartbeat"), samples.iter().map(|it| it.0), 1);
+        print_median(&format!("patterns/{name}/longest step"), samples.iter().map(|it| it.1), 1);
+        for (kind, id) in &ids {
+            let samples = (0..SAMPLES).map(|_| list(id, &regex));
+            print_median(&format!("patterns/{name}/{kind} id"), samples, 1);
+        }
+    }
+}
