@@ -1,19 +1,27 @@
-//! A client's batch from its bytes to its write, with `PartitionProducers`.
+//! A client's batch from its bytes to its write, with `PartitionProducers` and `ProducerQueue`.
 
 use crate::timing::measure;
 use bytes::Bytes;
 use criterion::Criterion;
 use kafka_coordination::producer::{
-    BatchDecision, BatchHeader, PartitionProducers, ProducerConnection, encode_records,
+    BatchDecision, BatchHeader, PartitionProducers, ProduceOptions, ProducerConnection,
+    ProducerQueue, encode_records,
 };
-use kafka_coordination::{Timestamp, WriteOutcome};
+use kafka_coordination::{Monotonic, Timestamp, WriteOutcome};
 use std::hint::black_box;
+use std::iter;
 
 const NOW: Timestamp = Timestamp::from_millis(1_000_000);
 /// A producer's sequences wrap around after this many batches, so that they can be sent for ever.
 const BATCHES: i32 = 64;
 /// The records that each batch claims to have. It counts as compressed, so they are not read.
 const RECORDS: i32 = i32::MAX / BATCHES + 1;
+const OPTIONS: ProduceOptions<'_> = ProduceOptions {
+    version: 12,
+    acks: -1,
+    transactional_id: Some("id"),
+    deadline: Monotonic::from_millis(30_000),
+};
 
 /// Benchmarks three sizes of a batch.
 pub(crate) fn bench(criterion: &mut Criterion) {
@@ -36,13 +44,73 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             end = producers.finish_write(write, WriteOutcome::Stored, NOW).expect("stored").end;
         };
         measure(criterion, &format!("produce/partition/{size}"), case);
+
+        for group in [1, 100, 1_000] {
+            let name = format!("produce/queue/{size}/group_of_{group}");
+            measure(criterion, &name, queue_case(&batches, group, 0));
+        }
+        let name = format!("produce/queue/{size}/beside_10000_verifications");
+        measure(criterion, &name, queue_case(&batches, 1, 10_000));
+    }
+    for records in [1, 10, 100, 1_000] {
+        bench_check(criterion, records);
     }
 }
 
+/// One write of `group` batches, from their bytes to their responses, while `stopped` other producers
+/// wait for their coordinator.
+fn queue_case(batches: &[Bytes], group: usize, stopped: i64) -> impl FnMut() {
+    let (mut connection, mut queue) = (ProducerConnection::new(), ProducerQueue::new(1));
+    let replay = queue.begin_load(0, NOW).expect("no write");
+    queue.finish_load(replay, 0).expect("an empty log");
+    queue.set_leadership(Some(0));
+    queue.set_max_bytes(usize::MAX);
+    let mut other = ProducerConnection::new();
+    for producer_id in 8..8 + stopped {
+        let header = BatchHeader { producer_id, is_transactional: true, ..header(0) };
+        let bytes = encode_records(header, [(&b""[..], None)]).expect("a small batch");
+        let batch = other.check("orders", 0, bytes).expect("a valid batch");
+        assert!(queue.submit(0, batch, &OPTIONS).is_ok());
+    }
+    assert!(queue.next_write(0, usize::MAX, NOW).is_none());
+    assert_eq!(iter::from_fn(|| queue.next_event()).count(), stopped as usize);
+    let (mut next, mut end) = (batches.iter().cycle(), 0);
+    move || {
+        for (to, bytes) in (0_u64..).zip(next.by_ref().take(group)) {
+            let batch = connection.check("orders", 0, black_box(bytes.clone()));
+            assert!(queue.submit(to, batch.expect("a valid batch"), &OPTIONS).is_ok());
+        }
+        let write = queue.next_write(end, usize::MAX, NOW).expect("each batch is the next one");
+        end = write.offsets().end;
+        black_box(write.bytes());
+        queue.finish_write(write, WriteOutcome::Stored, NOW);
+        queue.set_high_watermark(end);
+        assert_eq!(iter::from_fn(|| black_box(queue.next_event())).count(), group);
+        black_box(queue.next_deadline());
+    }
+}
+
+/// `check` reads the records of an uncompressed batch. It reads none of a compressed one of the same size.
+fn bench_check(criterion: &mut Criterion, records: usize) {
+    let value = [0; 100];
+    let bytes = encode_records(header(0), vec![(&b"key"[..], Some(&value[..])); records]);
+    let bytes = Bytes::from(bytes.expect("a small batch"));
+    for (kind, bytes) in [("compressed", batch(0, bytes.len())), ("uncompressed", bytes)] {
+        let mut connection = ProducerConnection::new();
+        measure(criterion, &format!("produce/check/{records}/{kind}"), || {
+            let batch = connection.check("orders", 0, black_box(bytes.clone()));
+            drop(black_box(batch.expect("a valid batch")));
+        });
+    }
+}
+
+const fn header(base_sequence: i32) -> BatchHeader {
+    BatchHeader { producer_id: 7, producer_epoch: 0, base_sequence, ..BatchHeader::new(NOW) }
+}
+
 fn batch(base_sequence: i32, size: usize) -> Bytes {
-    let header = BatchHeader::new(NOW);
-    let header = BatchHeader { producer_id: 7, producer_epoch: 0, base_sequence, ..header };
-    let mut bytes = encode_records(header, [(&*vec![0; size], None)]).expect("a small batch");
+    let mut bytes =
+        encode_records(header(base_sequence), [(&*vec![0; size], None)]).expect("a small batch");
     // The low byte of the attributes, for gzip; the last offset delta; the count; the checksum.
     bytes[22] = 1;
     bytes[23..27].copy_from_slice(&(RECORDS - 1).to_be_bytes());

@@ -1,4 +1,7 @@
-"""Bugs in the storage of the two programs, the quorum and `wire::standalone`. Edits with the same name are one bug."""
+"""Bugs in the storage of the two programs, the quorum, `wire::standalone` and `ProducerQueue`.
+
+Edits with the same name are one bug.
+"""
 
 from typing import NamedTuple
 
@@ -15,7 +18,7 @@ class Bug(NamedTuple):
     @property
     def program(self) -> str:
         prefix = self.name.partition(":")[0]
-        return prefix if prefix in ("controller", "quorum", "standalone") else "broker"
+        return prefix if prefix in ("controller", "queue", "quorum", "standalone") else "broker"
 
 
 def skip(name: str, file: str, statement: str, after: str = "") -> Bug:
@@ -30,6 +33,7 @@ def swap(name: str, file: str, expression: str, wrong: str, after: str = "") -> 
 LOG = "crates/broker/src/log/"
 STORAGE = "crates/broker/src/storage/"
 CONTROLLER = "crates/controller/src/storage/"
+QUEUE = "src/producer/queue/"
 QUORUM = "crates/quorum/src/"
 STANDALONE = "src/wire/standalone/"
 DISK = STORAGE + "disk/mod.rs"
@@ -366,4 +370,56 @@ BUGS = [
         "self.delivery.take().is_some()",
         "false",
     ),
+    swap(
+        "queue: a duplicate of an unstored batch is acknowledged",
+        QUEUE + "write.rs",
+        "group.append.has_batch_of(header.producer_id)",
+        "false",
+    ),
+    swap(
+        "queue: an unstored batch causes an error",
+        QUEUE + "write.rs",
+        "group.may_cause(header.producer_id, error)",
+        "false",
+        after="Err(error) if",
+    ),
+    swap(
+        "queue: a batch passes its producer's verification",
+        QUEUE + "write.rs",
+        "self.stopped.contains(producer_id)",
+        "false",
+    ),
+    swap(
+        "queue: a write outlasts its leader epoch",
+        QUEUE + "requests.rs",
+        "self.is_write_outdated",
+        "false",
+        after="if",
+    ),
+    skip("queue: a load keeps the guards", QUEUE + "requests.rs", "self.stopped.forget_verifications();"),
+    swap("queue: acks=1 confirms early", QUEUE + "requests.rs", "receipt.ends_note()", "{ receipt.confirm(); return }"),
+    skip("queue: a commit confirms nothing", QUEUE + "requests.rs", "held.receipt.confirm();"),
+    swap("queue: acks=all waits for no replica", QUEUE + "requests.rs", "acks == -1", "false"),
+    swap("queue: a late verification counts", QUEUE + "stopped.rs", "Arc::ptr_eq(ticket, &request.ticket)", "true"),
+    swap("queue: a verification has no deadline", QUEUE + "requests.rs", "self.stopped.next_deadline()", "None"),
+    swap(
+        "queue: the high watermark passes the log",
+        QUEUE + "mod.rs",
+        "write_end.map_or(committed, |it| it.min(self.high_watermark))",
+        "self.high_watermark",
+    ),
+    swap(
+        "queue: consumers pass an abort that is not in the index",
+        QUEUE + "mod.rs",
+        "unreported.map(|it| it.first_offset.max(start_offset)).fold(stable, i64::min)",
+        "stable",
+    ),
+    swap(
+        "queue: a checkpoint passes an abort that is not in the index",
+        QUEUE + "mod.rs",
+        "unreported.map_or(committed, |it| it.last_offset.min(committed))",
+        "committed",
+    ),
+    swap("queue: it has no limit", QUEUE + "mod.rs", "requests.size_bytes() >= self.max_bytes", "false"),
+    swap("queue: batches outlast a failed load", QUEUE + "mod.rs", "self.has_begun_load && self.needs_load()", "false"),
 ]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks that the storage simulations find each bug of `bugs.py`.
+"""Checks that the storage simulations and the tests of `ProducerQueue` find each bug of `bugs.py`.
 
 All bugs are planted in one copy of the checkout, each behind a value of the variable PLANTED_BUG. Set
 CARGO_TARGET_DIR to a folder for this script alone, so that later runs build no dependency again.
@@ -22,6 +22,7 @@ ROOT = Path(__file__).resolve().parents[2]
 TESTS = {
     "broker": "through_random_faults",
     "controller": "through_faults",
+    "queue": "queue::",
     "quorum": "simulation::no_acknowledged_write_is_lost",
     "standalone": "what_clients_report",
 }
@@ -58,6 +59,8 @@ def build(copy: Path, program: str) -> str:
         command += ["--package=kafka-coordination", "--features=wire", "--test=standalone"]
         # The seeds save more time than the build loses.
         command += ["--config=profile.dev.package.kafka-coordination.opt-level=1"]
+    elif program == "queue":
+        command += ["--package=kafka-coordination", "--test=producer"]
     elif program == "quorum":
         command += ["--package=kafka-coordination-quorum", "--test=internals"]
     else:

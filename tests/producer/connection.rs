@@ -236,6 +236,25 @@ fn no_batch_overtakes_an_invalid_one() {
     }
 }
 
+/// Its records would share offsets with the next batch, or leave a gap.
+#[test]
+fn an_uncompressed_batch_with_a_false_count_is_refused_and_not_overtaken() {
+    let header = BatchHeader::new(TODAY);
+    let header = BatchHeader { producer_id: 1, producer_epoch: 0, base_sequence: 0, ..header };
+    for (count, is_valid) in [(1_i32, false), (2, true), (3, false)] {
+        let mut bytes = encode_records(header, [(&b"a longer key"[..], None); 2]).unwrap();
+        // The last offset delta, the count and the checksum.
+        bytes[23..27].copy_from_slice(&(count - 1).to_be_bytes());
+        bytes[57..61].copy_from_slice(&count.to_be_bytes());
+        let checksum = crc32c::crc32c(&bytes[21..]);
+        bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
+        let mut host = Host::new();
+        let rejection = host.connection.check("orders", 0, bytes).err();
+        assert_eq!(rejection, (!is_valid).then_some(Respond(ErrorCode::InvalidRecord)));
+        assert_eq!([count, 0].map(|it| host.produce(it)), [HELD, Accepted], "{count}");
+    }
+}
+
 /// The damaged retry leaves no note of its own, so by the earlier one the next batch would be a retry.
 #[test]
 fn a_retry_with_a_damaged_producer_id_closes_the_connection_at_the_next_batch_of_a_producer() {

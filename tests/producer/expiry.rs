@@ -17,7 +17,7 @@ fn expiring_after(expiration_ms: i32) -> ProducerConfig {
 }
 
 #[test]
-fn at_the_limit_the_producers_that_expire_first_are_evicted() {
+fn at_the_limit_the_producers_with_the_oldest_batches_are_evicted_whatever_their_timestamps() {
     let mut log = Log::with_max_producers(32);
     for producer in 0..32 {
         let timestamp = 1_000 - producer;
@@ -30,7 +30,7 @@ fn at_the_limit_the_producers_that_expire_first_are_evicted() {
         );
     }
     assert_eq!(log.append_from_client(&with_timestamp(data_batch(100, 0, 0, 0, 40), 0)), ACCEPTED);
-    let expected: Vec<_> = (0..30).chain([100]).collect();
+    let expected: Vec<_> = (2..32).chain([100]).collect();
     assert_eq!(
         log.producer_ids(),
         expected,

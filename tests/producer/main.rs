@@ -32,8 +32,6 @@ mod host;
 mod idempotent_producer;
 mod ids;
 mod log;
-#[cfg(feature = "std")]
-mod lower_level;
 mod memory;
 #[cfg(feature = "std")]
 mod mistakes;
@@ -42,6 +40,8 @@ mod model;
 mod observability;
 #[cfg(feature = "std")]
 mod partition;
+#[cfg(feature = "std")]
+mod queue;
 #[cfg(feature = "std")]
 mod record_batches;
 mod recovery;

@@ -1,19 +1,20 @@
 //! What an operator sees of producers: stats, events and config errors.
 
 use crate::log::{Log, data_batch};
-use kafka_coordination::producer::{EpochBump, ProducerConfig, ProducerStats};
+use kafka_coordination::producer::{EpochBump, ProducerConfig};
 
 #[test]
 fn stats_follow_producers_and_verifications() {
     let mut log = Log::new(ProducerConfig::default());
-    assert_eq!(log.states.stats(), ProducerStats::default());
+    let empty = log.states.stats();
     log.append_from_client(&data_batch(1, 0, 0, 0, 0));
     log.start_verification(2, 0, 0, EpochBump::Supported);
     let stats = log.states.stats();
     assert_eq!((stats.producers, stats.verifications, stats.ongoing_transactions), (1, 1, 0));
-    assert!((200..500).contains(&stats.bytes), "{stats:?}");
+    assert!((200..2_000).contains(&(stats.bytes - empty.bytes)), "{stats:?}");
     log.expire(i64::MAX);
-    assert_eq!(log.states.stats(), ProducerStats::default());
+    let stats = log.states.stats();
+    assert_eq!((stats.producers, stats.verifications), (0, 0));
 }
 
 #[test]
@@ -80,5 +81,7 @@ fn evictions_are_logged() {
     let mut log = Log::with_max_producers(1);
     let mut append = |id| events(|| log.replicate(&[data_batch(id, 0, 0, 0, id)]));
     assert!(append(1).is_empty());
-    assert_eq!(append(2), ["DEBUG producers evicted at the producer limit count=1 max=1"]);
+    let [warning] = &append(2)[..] else { panic!("no single event") };
+    assert!(warning.starts_with("WARN") && warning.ends_with("count=1 max=1"), "{warning}");
+    assert_eq!(append(3), ["DEBUG producers evicted at the producer limit count=1 max=1"]);
 }

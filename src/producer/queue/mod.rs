@@ -96,6 +96,8 @@ pub struct ProducerQueue<T> {
     partition: PartitionProducers,
     /// Whether `partition` was loaded at the end of the last call.
     was_loaded: bool,
+    /// Whether a load has begun since the last one that has succeeded.
+    has_begun_load: bool,
     is_leader: bool,
     high_watermark: i64,
     /// The offset of a checkpoint that was kept back, until an event has reported it.
@@ -112,6 +114,7 @@ impl<T> ProducerQueue<T> {
         Self {
             partition: PartitionProducers::new(hash_seed),
             was_loaded: false,
+            has_begun_load: false,
             is_leader: false,
             high_watermark: 0,
             awaited_checkpoint: None,
@@ -128,7 +131,8 @@ impl<T> ProducerQueue<T> {
 
     /// As [`PartitionProducers::begin_load`], whose rules for the log apply. Call it also after a
     /// truncation. Batches wait until the load is finished or dropped, so the host can read without the
-    /// lock. A batch that is stored and not committed gets `REQUEST_TIMED_OUT`.
+    /// lock. After a load that has failed, they get `KAFKA_STORAGE_ERROR`. A batch that is stored and not
+    /// committed gets `REQUEST_TIMED_OUT`.
     ///
     /// Report the high watermark first. Each transaction that ends above it takes memory during the load.
     ///
@@ -139,8 +143,14 @@ impl<T> ProducerQueue<T> {
         start_offset: i64,
         now: Timestamp,
     ) -> Result<ProducerReplay, PartitionProducersError> {
+        let has_failed = self.has_begun_load && self.needs_load();
         let replay = self.partition.begin_load(start_offset, now)?;
+        self.has_begun_load = true;
         self.check_loaded();
+        // Otherwise a host that tries again at once would let them wait for as long as its disk fails.
+        if has_failed && let Some(requests) = &mut self.requests {
+            requests.reject_undecided(STORAGE_ERROR);
+        }
         Ok(replay.with_transactions(self.high_watermark))
     }
 
@@ -159,7 +169,7 @@ impl<T> ProducerQueue<T> {
         if let Some(aborted) = aborted {
             self.requests.get_or_insert_default().aborted = aborted;
         }
-        self.was_loaded = true;
+        (self.was_loaded, self.has_begun_load) = (true, false);
         self.commit();
         Ok(())
     }

@@ -8,6 +8,7 @@ use super::events::VerificationRequest;
 use super::requests::Batch;
 use crate::heap;
 use crate::producer::verification::Guard;
+use crate::slab::existing;
 use crate::time::Monotonic;
 
 /// The batches of one producer, which stay in their order.
@@ -34,23 +35,47 @@ pub(super) struct StoppedProducers<T> {
     /// The producers that the next write looks at.
     ready: VecDeque<i64>,
     deadlines: BTreeSet<(Monotonic, i64)>,
+    /// The capacity of all lines, in batches.
+    capacity: usize,
 }
 
 impl<T> StoppedProducers<T> {
     pub(super) const fn new() -> Self {
-        Self { lines: BTreeMap::new(), ready: VecDeque::new(), deadlines: BTreeSet::new() }
+        Self {
+            lines: BTreeMap::new(),
+            ready: VecDeque::new(),
+            deadlines: BTreeSet::new(),
+            capacity: 0,
+        }
     }
 
-    /// Without the batches beyond the least capacity of a line.
     pub(super) fn heap_bytes(&self) -> usize {
-        let line = heap::tree_entry::<(i64, Line<T>)>() + heap::array::<Batch<T>>(4);
-        self.lines.len() * line
+        self.lines.len() * heap::allocation(heap::tree_entry::<(i64, Line<T>)>())
+            + heap::array::<Batch<T>>(self.capacity)
             + heap::array::<i64>(self.ready.capacity())
             + self.deadlines.len() * heap::tree_entry::<(Monotonic, i64)>()
     }
 
-    pub(super) fn batches_mut(&mut self, producer_id: i64) -> Option<&mut VecDeque<Batch<T>>> {
-        self.lines.get_mut(&producer_id).map(|it| &mut it.batches)
+    fn insert(&mut self, line: Line<T>) {
+        self.capacity += line.batches.capacity();
+        self.lines.insert(line.producer_id, line);
+    }
+
+    fn remove(&mut self, producer_id: i64) -> Option<Line<T>> {
+        self.lines.remove(&producer_id).inspect(|it| self.capacity -= it.batches.capacity())
+    }
+
+    #[inline]
+    pub(super) fn contains(&self, producer_id: i64) -> bool {
+        self.lines.contains_key(&producer_id)
+    }
+
+    /// Puts a batch behind those of its stopped producer.
+    pub(super) fn push_behind(&mut self, producer_id: i64, batch: Batch<T>) {
+        if let Some(mut line) = existing(self.remove(producer_id)) {
+            line.batches.push_back(batch);
+            self.insert(line);
+        }
     }
 
     pub(super) fn ready_count(&self) -> usize {
@@ -60,12 +85,13 @@ impl<T> StoppedProducers<T> {
     pub(super) fn push_ready(&mut self, line: Line<T>) {
         if !line.batches.is_empty() {
             self.ready.push_back(line.producer_id);
-            self.lines.insert(line.producer_id, line);
+            self.insert(line);
         }
     }
 
     pub(super) fn pop_ready(&mut self) -> Option<Line<T>> {
-        self.lines.remove(&self.ready.pop_front()?)
+        let producer_id = self.ready.pop_front()?;
+        self.remove(producer_id)
     }
 
     /// Lets a line wait for its coordinator, and returns the request.
@@ -81,7 +107,7 @@ impl<T> StoppedProducers<T> {
         let deadline = first.requester.deadline;
         line.request = Some((Arc::clone(&request.ticket), deadline));
         self.deadlines.insert((deadline, producer_id));
-        self.lines.insert(producer_id, line);
+        self.insert(line);
         Some(request)
     }
 
@@ -95,7 +121,7 @@ impl<T> StoppedProducers<T> {
     pub(super) fn take_verifying(&mut self, producer_id: i64) -> Option<Line<T>> {
         let (_, deadline) = self.lines.get_mut(&producer_id)?.request.take()?;
         self.deadlines.remove(&(deadline, producer_id));
-        self.lines.remove(&producer_id)
+        self.remove(producer_id)
     }
 
     pub(super) fn next_deadline(&self) -> Option<Monotonic> {

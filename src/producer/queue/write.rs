@@ -115,8 +115,8 @@ impl<T> Requests<T> {
             match waiting {
                 Waiting::Batch(batch) => {
                     let producer_id = batch.client.records().header().producer_id;
-                    if let Some(earlier) = self.stopped.batches_mut(producer_id) {
-                        earlier.push_back(batch);
+                    if self.stopped.contains(producer_id) {
+                        self.stopped.push_behind(producer_id, batch);
                     } else if let Some((batch, stop)) = self.decide(group, batch, None) {
                         self.stop(Line::new(producer_id), batch, stop);
                     }

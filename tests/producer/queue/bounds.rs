@@ -1,0 +1,114 @@
+//! The queue is bounded, and each wait ends.
+
+use super::{Broker, HELD, TIMED_OUT, TIMEOUT_MS, encode, header, transactional};
+use kafka_coordination::Monotonic;
+use kafka_coordination::WriteOutcome::Stored;
+use kafka_coordination::producer::{ClientBatch, MarkerKind, ProduceOptions, encode_records};
+
+const MAX_BYTES: usize = 10_000;
+
+fn small() -> Broker {
+    let mut broker = Broker::new();
+    broker.queue().set_max_bytes(MAX_BYTES);
+    broker
+}
+
+/// Submits batches until the queue returns one.
+fn fill(broker: &mut Broker, mut batch: impl FnMut(i32) -> Vec<u8>) -> ClientBatch {
+    let returned = (0..1_000).find_map(|number| {
+        let batch = broker.check(0, batch(number));
+        broker.submit(batch, &broker.options())
+    });
+    assert!((MAX_BYTES..MAX_BYTES + 500).contains(&broker.queue().stats().queued_bytes));
+    assert!(!broker.partition.host.has_room);
+    returned.expect("the queue has no limit")
+}
+
+#[test]
+fn a_slow_disk_stops_the_connection_and_fails_no_batch() {
+    let mut broker = Broker { acks: 0, ..small() };
+    let returned = fill(&mut broker, |_| encode(header(-1, -1, -1)));
+    broker.wait(10 * TIMEOUT_MS);
+    assert_eq!(broker.responses(), []);
+    broker.work();
+    assert!(broker.partition.host.has_room);
+    assert!(broker.submit(returned, &broker.options()).is_none());
+    assert_eq!(broker.commit(), (0..broker.disk().end()).map(Ok).collect::<Vec<_>>());
+}
+
+#[test]
+fn an_empty_queue_takes_any_batch_and_a_full_one_takes_a_marker() {
+    let mut broker = small();
+    let large = encode_records(header(7, 0, 0), [(&*vec![0; 10 * MAX_BYTES], None)]).unwrap();
+    let [large, next] = [large, encode(header(7, 0, 1))].map(|it| broker.check(0, it));
+    assert!(broker.submit(large, &broker.options()).is_none());
+    assert!(broker.submit(next, &broker.options()).is_some());
+    broker.send_marker(8, 1, MarkerKind::Commit);
+    assert_eq!(broker.commit(), [Ok(0), Ok(1)]);
+}
+
+#[test]
+fn a_silent_coordinator_fills_the_queue_only_until_the_deadline() {
+    let mut broker = small();
+    let _returned = fill(&mut broker, |it| encode(transactional(7 + i64::from(it % 4), 0, it / 4)));
+    broker.wait(TIMEOUT_MS - 1);
+    assert_eq!(broker.responses(), []);
+    broker.wait(1);
+    assert_eq!(broker.responses(), vec![Err(HELD); broker.tag.try_into().unwrap()]);
+    assert!(broker.partition.host.has_room);
+    while !broker.partition.host.verifications.is_empty() {
+        broker.verify(Ok(()));
+    }
+    assert_eq!(
+        (broker.commit(), broker.log(), broker.partition.host.timer),
+        (vec![], vec![], None)
+    );
+}
+
+#[test]
+fn a_high_watermark_that_never_comes_fills_the_queue_only_until_the_deadline() {
+    for acks in [-1, 1] {
+        let mut broker = Broker { acks, ..small() };
+        for sequence in 0.. {
+            let batch = broker.check(0, encode(header(7, 0, sequence)));
+            if broker.submit(batch, &broker.options()).is_some() {
+                break;
+            }
+            broker.work();
+            assert!(sequence < 1_000, "the queue has no limit");
+        }
+        broker.wait(TIMEOUT_MS - 1);
+        assert!(!broker.partition.host.has_room);
+        broker.wait(1);
+        let expected = |offset| if acks == 1 { Ok(offset) } else { Err(TIMED_OUT) };
+        assert_eq!(broker.responses(), (0..broker.disk().end()).map(expected).collect::<Vec<_>>());
+        assert!(broker.partition.host.has_room);
+    }
+}
+
+#[test]
+fn each_request_ends_at_its_own_deadline() {
+    let mut broker = Broker::new();
+    for (producer_id, deadline) in [(7, 300), (8, 100), (9, 200)] {
+        let batch = broker.check(0, encode(header(producer_id, 0, 0)));
+        let deadline = Monotonic::from_millis(deadline);
+        assert!(broker.submit(batch, &ProduceOptions { deadline, ..broker.options() }).is_none());
+    }
+    broker.send_marker(10, 1, MarkerKind::Commit);
+    broker.work();
+    for (ms, tag) in [(100, 2), (100, 3), (100, 1), (TIMEOUT_MS - 300, 4)] {
+        broker.wait(ms - 1);
+        assert!(broker.partition.host.responses.is_empty());
+        broker.wait(1);
+        assert_eq!(broker.partition.host.responses.pop_first(), Some((tag, Err(TIMED_OUT))));
+    }
+}
+
+#[test]
+fn a_batch_whose_write_outlasts_its_deadline_succeeds_without_replicas() {
+    let mut broker = Broker::new();
+    broker.send(0, header(7, 0, 0));
+    broker.wait(2 * TIMEOUT_MS);
+    broker.end_job(Stored, 0);
+    assert_eq!(broker.commit(), [Ok(0)]);
+}

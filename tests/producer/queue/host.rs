@@ -1,0 +1,96 @@
+use core::error::Error;
+use core::ops::Range;
+use kafka_coordination::producer::{
+    AbortedTransaction, BatchWrite, PartitionProducersError, ProducerEvent, ProducerQueue,
+    ProducerReplay, VerificationRequest,
+};
+use kafka_coordination::{ErrorCode, Monotonic, Timestamp};
+
+/// Your own log and network. One task runs the `start_` jobs in order, and is never cancelled.
+trait Host<T> {
+    /// From the log start offset to the log end offset.
+    fn offsets(&self) -> Range<i64>;
+    fn high_watermark(&self) -> i64;
+    /// Stores and syncs the bytes, and calls the queue's `finish_write`.
+    fn start_write(&mut self, write: BatchWrite);
+    /// Cuts off a torn tail, and calls `read_log` and `finish_load`. After a failure, it pauses.
+    fn start_load(&mut self, replay: ProducerReplay);
+    /// Syncs the transaction index, replaces or deletes the file, and then deletes old batches.
+    fn start_checkpoint(&mut self, bytes: Option<Vec<u8>>, delete_below: i64);
+    /// Adds an entry to the transaction index, unless that has it already.
+    fn add_aborted(&mut self, transaction: AbortedTransaction);
+    fn respond(&mut self, to: T, result: Result<Range<i64>, ErrorCode>);
+    /// Asks your coordinator, and calls the queue's `finish_verification`.
+    fn verify(&mut self, request: VerificationRequest);
+    fn resume_connections(&mut self);
+    /// Replaces the timer that calls the queue's `handle_timeout`.
+    fn set_timer(&mut self, deadline: Option<Monotonic>);
+}
+
+struct Partition<T, H> {
+    queue: ProducerQueue<T>,
+    host: H,
+    /// The offset below which retention still wants to delete.
+    deletion: Option<i64>,
+}
+
+impl<T, H: Host<T>> Partition<T, H> {
+    /// Step 2.
+    fn drive(&mut self, now: Timestamp) {
+        self.queue.set_high_watermark(self.host.high_watermark());
+        if self.queue.needs_load() {
+            self.begin_load(now).expect("a queue that needs a load has no write");
+        }
+        if let Some(write) = self.queue.next_write(self.host.offsets().end, 1 << 20, now) {
+            self.host.start_write(write);
+        }
+        while let Some(event) = self.queue.next_event() {
+            match event {
+                ProducerEvent::Respond(to, result) => self.host.respond(to, result),
+                ProducerEvent::Verify(request) => self.host.verify(request),
+                ProducerEvent::Aborted(transaction) => self.host.add_aborted(transaction),
+                ProducerEvent::Room => self.host.resume_connections(),
+                ProducerEvent::CheckpointReady => self.delete_records(),
+            }
+        }
+        self.host.set_timer(self.queue.next_deadline());
+    }
+
+    /// Step 6.
+    fn begin_load(&mut self, now: Timestamp) -> Result<(), PartitionProducersError> {
+        self.queue.begin_load(self.host.offsets().start, now).map(|it| self.host.start_load(it))
+    }
+
+    fn finish_load(&mut self, replay: Result<ProducerReplay, Box<dyn Error>>) {
+        let end_offset = self.host.offsets().end;
+        if let Err(error) = replay.and_then(|it| Ok(self.queue.finish_load(it, end_offset)?)) {
+            eprintln!("a partition cannot be loaded: {error}");
+            // After any other error, the file may still be the only copy of some producers.
+            if let Some(PartitionProducersError::Checkpoint(_)) = error.downcast_ref() {
+                self.host.start_checkpoint(None, 0);
+            }
+        }
+    }
+
+    /// Step 7.
+    fn delete_records(&mut self) {
+        if let Some(offset) = self.deletion
+            && let Some((covered, bytes)) = self.queue.checkpoint()
+        {
+            self.host.start_checkpoint(Some(bytes), offset.min(covered));
+            self.deletion = (covered < offset).then_some(offset);
+        }
+    }
+}
+
+/// It needs no lock. `read_from` begins with the batch that contains an offset, or before it.
+fn read_log<I: Iterator<Item = std::io::Result<Vec<u8>>>>(
+    mut replay: ProducerReplay,
+    checkpoint: Option<&[u8]>,
+    read_from: impl FnOnce(i64) -> I,
+) -> Result<ProducerReplay, Box<dyn Error>> {
+    for batches in read_from(checkpoint.map_or(Ok(0), |it| replay.restore(it))?) {
+        replay.push(&batches?)?;
+    }
+    Ok(replay)
+}

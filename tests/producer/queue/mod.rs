@@ -1,0 +1,342 @@
+//! Runs the host of `ProducerQueue` that `docs/five-modules.md` shows, on a disk whose writes and reads
+//! end when a test says so.
+
+include!("host.rs");
+
+mod bounds;
+mod loads;
+mod memory;
+mod model;
+mod oracle;
+mod transactions;
+mod writes;
+
+use crate::host::TODAY;
+use kafka_coordination::WriteOutcome;
+use kafka_coordination::producer::{
+    BatchHeader, ClientBatch, EndMarker, MarkerKind, ProduceOptions, ProducerConnection,
+    RecordBatch, TransactionVersion, encode_records,
+};
+use std::collections::{BTreeMap, VecDeque};
+
+const HELD: ErrorCode = ErrorCode::NotEnoughReplicas;
+const STORAGE_ERROR: ErrorCode = ErrorCode::KafkaStorageError;
+const TIMED_OUT: ErrorCode = ErrorCode::RequestTimedOut;
+const TIMEOUT_MS: i64 = 30_000;
+const HOUR_MS: i64 = 3_600_000;
+
+/// The number of a request.
+type Tag = u64;
+/// The base offset, or the error.
+type Response = Result<i64, ErrorCode>;
+
+/// What a crash leaves.
+#[derive(Clone, Default)]
+struct Disk {
+    /// All batches that were not truncated, also those that retention or compaction has removed.
+    batches: Vec<(BatchHeader, Vec<u8>)>,
+    /// The base offsets of those that compaction has removed.
+    compacted: Vec<i64>,
+    start: i64,
+    high_watermark: i64,
+    checkpoint: Option<Vec<u8>>,
+    /// The first offset of each aborted transaction, by the offset of its marker.
+    aborted: BTreeMap<i64, i64>,
+}
+
+impl Disk {
+    fn end(&self) -> i64 {
+        self.batches.last().map_or(0, |it| it.0.last_offset() + 1)
+    }
+
+    /// Appends at most `count` of these batches.
+    fn store(&mut self, mut bytes: &[u8], count: usize) {
+        for _ in 0..count {
+            let Ok((batch, rest)) = RecordBatch::read_first(bytes) else { break };
+            batch.check_checksum().unwrap();
+            assert_eq!(batch.header().base_offset, self.end());
+            self.batches.push((*batch.header(), batch.bytes().to_vec()));
+            bytes = rest;
+        }
+    }
+
+    fn truncate(&mut self, end: i64) {
+        self.batches.retain(|it| it.0.last_offset() < end);
+        self.aborted.retain(|marker, _| *marker < end);
+    }
+
+    fn read_from(&self, offset: i64) -> impl Iterator<Item = &Vec<u8>> {
+        let from = offset.max(self.start);
+        let kept = self.batches.iter().filter(|it| !self.compacted.contains(&it.0.base_offset));
+        kept.filter(move |it| it.0.last_offset() >= from).map(|it| &it.1)
+    }
+}
+
+#[allow(clippy::large_enum_variant, reason = "there are few")]
+enum Job {
+    Write(BatchWrite),
+    Load(ProducerReplay),
+    Checkpoint(Option<Vec<u8>>, i64),
+}
+
+#[derive(Default)]
+struct Machine {
+    disk: Disk,
+    jobs: VecDeque<Job>,
+    responses: BTreeMap<Tag, Response>,
+    verifications: VecDeque<VerificationRequest>,
+    has_room: bool,
+    timer: Option<Monotonic>,
+}
+
+impl Host<Tag> for Machine {
+    fn offsets(&self) -> Range<i64> {
+        self.disk.start..self.disk.end()
+    }
+
+    fn high_watermark(&self) -> i64 {
+        self.disk.high_watermark
+    }
+
+    fn start_write(&mut self, write: BatchWrite) {
+        self.jobs.push_back(Job::Write(write));
+    }
+
+    fn start_load(&mut self, replay: ProducerReplay) {
+        self.jobs.push_back(Job::Load(replay));
+    }
+
+    fn start_checkpoint(&mut self, bytes: Option<Vec<u8>>, delete_below: i64) {
+        self.jobs.push_back(Job::Checkpoint(bytes, delete_below));
+    }
+
+    fn add_aborted(&mut self, transaction: AbortedTransaction) {
+        self.disk.aborted.insert(transaction.last_offset, transaction.first_offset);
+    }
+
+    fn respond(&mut self, to: Tag, result: Result<Range<i64>, ErrorCode>) {
+        assert_eq!(self.responses.insert(to, result.map(|it| it.start)), None);
+    }
+
+    fn verify(&mut self, request: VerificationRequest) {
+        self.verifications.push_back(request);
+    }
+
+    fn resume_connections(&mut self) {
+        self.has_room = true;
+    }
+
+    fn set_timer(&mut self, deadline: Option<Monotonic>) {
+        self.timer = deadline;
+    }
+}
+
+fn header(producer_id: i64, producer_epoch: i16, base_sequence: i32) -> BatchHeader {
+    BatchHeader { producer_id, producer_epoch, base_sequence, ..BatchHeader::new(TODAY) }
+}
+
+fn transactional(producer_id: i64, epoch: i16, sequence: i32) -> BatchHeader {
+    BatchHeader { is_transactional: true, ..header(producer_id, epoch, sequence) }
+}
+
+/// A batch of one record.
+fn encode(header: BatchHeader) -> Vec<u8> {
+    encode_records(header, [(&b"key"[..], None)]).unwrap()
+}
+
+const fn marker(kind: MarkerKind) -> EndMarker {
+    EndMarker { kind, coordinator_epoch: 0, timestamp: TODAY }
+}
+
+/// The guide's partition, with its clocks and its connections. Each method ends with `drive`.
+struct Broker {
+    partition: Partition<Tag, Machine>,
+    connections: BTreeMap<u64, ProducerConnection>,
+    tag: Tag,
+    ms: i64,
+    /// Of the next requests.
+    version: TransactionVersion,
+    acks: i16,
+}
+
+impl Broker {
+    /// A follower whose load has begun.
+    fn open(disk: Disk) -> Self {
+        let host = Machine { disk, ..Machine::default() };
+        let partition = Partition { queue: ProducerQueue::new(1), host, deletion: None };
+        let (connections, version) = (BTreeMap::new(), TransactionVersion::V2);
+        let mut broker = Self { partition, connections, tag: 0, ms: 0, version, acks: -1 };
+        broker.drive();
+        broker
+    }
+
+    /// The leader of a loaded log.
+    fn leading(disk: Disk) -> Self {
+        let mut broker = Self::open(disk);
+        broker.lead(Some(0));
+        broker.work();
+        broker
+    }
+
+    fn new() -> Self {
+        Self::leading(Disk::default())
+    }
+
+    const fn queue(&mut self) -> &mut ProducerQueue<Tag> {
+        &mut self.partition.queue
+    }
+
+    const fn disk(&mut self) -> &mut Disk {
+        &mut self.partition.host.disk
+    }
+
+    const fn now(&self) -> Timestamp {
+        TODAY.saturating_add(self.ms)
+    }
+
+    fn drive(&mut self) {
+        self.partition.drive(self.now());
+    }
+
+    fn lead(&mut self, leader_epoch: Option<i32>) {
+        self.queue().set_leadership(leader_epoch);
+        self.drive();
+    }
+
+    fn check(&mut self, connection: u64, bytes: Vec<u8>) -> ClientBatch {
+        self.connections.entry(connection).or_default().check("orders", 0, bytes).unwrap()
+    }
+
+    const fn options(&self) -> ProduceOptions<'static> {
+        let version = if matches!(self.version, TransactionVersion::V2) { 12 } else { 11 };
+        let deadline = Monotonic::from_millis(self.ms + TIMEOUT_MS);
+        ProduceOptions { version, acks: self.acks, transactional_id: Some("id"), deadline }
+    }
+
+    /// Returns the batch if the queue is full.
+    fn submit(&mut self, batch: ClientBatch, options: &ProduceOptions<'_>) -> Option<ClientBatch> {
+        let submitted = self.partition.queue.submit(self.tag + 1, batch, options);
+        self.tag += u64::from(submitted.is_ok());
+        self.drive();
+        submitted.err().map(|it| it.1)
+    }
+
+    fn send(&mut self, connection: u64, header: BatchHeader) {
+        let batch = self.check(connection, encode(header));
+        assert!(self.submit(batch, &self.options()).is_none(), "the queue is full");
+    }
+
+    fn send_marker(&mut self, producer_id: i64, epoch: i16, kind: MarkerKind) {
+        self.tag += 1;
+        let (tag, version, deadline) = (self.tag, self.version, self.options().deadline);
+        self.queue().submit_marker(tag, producer_id, epoch, marker(kind), version, deadline);
+        self.drive();
+    }
+
+    /// Begins a follower's write of one batch.
+    fn fetch(&mut self, mut bytes: Vec<u8>) {
+        let (end, now) = (self.disk().end(), self.now());
+        bytes[..8].copy_from_slice(&end.to_be_bytes());
+        let write = self.queue().begin_replica_write(bytes, end, now).unwrap();
+        self.partition.host.start_write(write);
+        self.drive();
+    }
+
+    /// Responds to the oldest request to the coordinator.
+    fn verify(&mut self, outcome: Result<(), ErrorCode>) {
+        let request = self.partition.host.verifications.pop_front().unwrap();
+        self.queue().finish_verification(request, outcome);
+        self.drive();
+    }
+
+    /// Ends the disk's next job. Unless it is `Stored`, a load fails, and a write leaves `landed` batches.
+    fn end_job(&mut self, outcome: WriteOutcome, landed: usize) {
+        let (now, is_stored) = (self.now(), outcome == WriteOutcome::Stored);
+        let Machine { disk, jobs, .. } = &mut self.partition.host;
+        match jobs.pop_front() {
+            Some(Job::Write(write)) => {
+                disk.store(write.bytes(), if is_stored { usize::MAX } else { landed });
+                self.queue().finish_write(write, outcome, now);
+            }
+            Some(Job::Load(mut replay)) => {
+                replay.allow_gaps_below(disk.compacted.iter().max().map_or(0, |it| it + 1));
+                let failure = (!is_stored).then(|| Err(std::io::ErrorKind::TimedOut.into()));
+                let read_from = |offset| disk.read_from(offset).cloned().map(Ok).chain(failure);
+                let replay = read_log(replay, disk.checkpoint.as_deref(), read_from);
+                self.partition.finish_load(replay);
+            }
+            Some(Job::Checkpoint(bytes, offset)) if is_stored => {
+                (disk.checkpoint, disk.start) = (bytes, disk.start.max(offset));
+            }
+            Some(Job::Checkpoint(..)) | None => {}
+        }
+        self.drive();
+    }
+
+    /// Lets the disk finish all its jobs.
+    fn work(&mut self) {
+        for _ in 0..10_000 {
+            if self.partition.host.jobs.is_empty() {
+                return;
+            }
+            self.end_job(WriteOutcome::Stored, 0);
+        }
+        panic!("the disk never rests");
+    }
+
+    /// Stores and commits all that it can, and returns the new responses.
+    fn commit(&mut self) -> Vec<Response> {
+        self.work();
+        self.disk().high_watermark = self.disk().end();
+        self.drive();
+        self.responses()
+    }
+
+    /// Like `commit`, for a batch that first asks its coordinator, which agrees.
+    fn commit_verified(&mut self) -> Vec<Response> {
+        assert_eq!(self.commit(), []);
+        self.verify(Ok(()));
+        self.commit()
+    }
+
+    /// Cuts the log, which has no write under way, and begins a load.
+    fn truncate(&mut self, end: i64) {
+        self.disk().truncate(end);
+        self.partition.begin_load(self.now()).unwrap();
+        self.drive();
+    }
+
+    fn delete_below(&mut self, offset: i64) {
+        self.partition.deletion = Some(offset);
+        self.partition.delete_records();
+        self.drive();
+    }
+
+    /// Lets time pass, and fires the timer while it is due.
+    fn wait(&mut self, ms: i64) {
+        self.ms += ms;
+        let now = Monotonic::from_millis(self.ms);
+        for _ in 0..10_000 {
+            if self.partition.host.timer.is_none_or(|it| it > now) {
+                return;
+            }
+            self.queue().handle_timeout(now);
+            self.drive();
+        }
+        panic!("the timer never rests");
+    }
+
+    /// The new responses, in the order of their requests.
+    fn responses(&mut self) -> Vec<Response> {
+        core::mem::take(&mut self.partition.host.responses).into_values().collect()
+    }
+
+    /// The producer and the sequence of each batch.
+    fn log(&mut self) -> Vec<(i64, i32)> {
+        self.disk().batches.iter().map(|it| (it.0.producer_id, it.0.base_sequence)).collect()
+    }
+
+    fn last_stable_offset(&self) -> Result<i64, PartitionProducersError> {
+        self.partition.queue.last_stable_offset(self.partition.host.disk.start)
+    }
+}
