@@ -490,6 +490,7 @@ mod tests {
     use super::*;
     use crate::broker::Checkpoint;
     use crate::producer::ProducerConfig;
+    use crate::time::Timestamp;
 
     /// A share coordinator's log is pruned, so its load may begin above offset 0.
     #[test]
