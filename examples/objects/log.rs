@@ -4,23 +4,33 @@
 
 // [
 use kafka_coordination::producer::{
-    BatchDecision, ClientBatch, PartitionProducers, PartitionProducersError, RecordBatch,
+    BatchWrite, PartitionProducersError, ProducerEvent, ProducerQueue, RecordBatch,
 };
-use kafka_coordination::{ErrorCode, Timestamp, WriteOutcome};
+use kafka_coordination::{Clock, ErrorCode, Timestamp, WriteOutcome};
 // ]
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::sync::{Notify, oneshot};
 
 /// The times with which `ListOffsets` asks for the ends of a log.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
+/// How an object with several batches begins. Up to version 0.2.0, this broker would read only the first
+/// of them. It refuses the object instead, since no batch begins like this.
+const SEVERAL_BATCHES: &[u8] = b"\xffbatches";
 // [
-/// A checkpoint follows the first batch of a log, and then each time this many more. A load reads no
+/// Only an object with one batch is larger. A fetch reads a whole object for any of its batches.
+const MAX_OBJECT_BYTES: usize = 4 << 20;
+/// A checkpoint follows the first object of a log, and then each time this many more. A load reads no
 /// more than these.
 pub(crate) const CHECKPOINT_INTERVAL: usize = 16;
+
+/// Takes the base offset of a batch, or its error.
+pub(crate) type Responder = oneshot::Sender<Result<i64, ErrorCode>>;
 // ]
 
 /// An object store in a directory. A put is atomic and durable. Its calls block, so the broker makes
@@ -87,39 +97,49 @@ impl Store {
 pub(crate) struct Log {
     prefix: String,
     pub(crate) end: i64,
-    /// The base offset of each batch.
-    batches: BTreeSet<i64>,
+    /// The base offset of each object.
+    objects: BTreeSet<i64>,
+    is_writing: bool,
     // [
-    producers: PartitionProducers,
+    pub(crate) queue: ProducerQueue<Responder>,
+    /// Wakes the connections whose batches the full queue has returned.
+    pub(crate) room_signal: Arc<Notify>,
     // ]
 }
 
 impl Log {
     /// A log that is loaded at its first use.
     pub(crate) fn new(topic: &str, partition: i32) -> Self {
+        // [
+        let mut queue = ProducerQueue::new(rand::random());
+        // This broker always leads, and has no leader epochs.
+        queue.set_leadership(Some(-1));
+        // ]
         Self {
             prefix: format!("{topic}-{partition}-"),
             end: 0,
-            batches: BTreeSet::new(),
+            objects: BTreeSet::new(),
+            is_writing: false,
             // [
-            producers: PartitionProducers::new(rand::random()),
+            queue,
+            room_signal: Arc::default(),
             // ]
         }
     }
 
-    /// Returns the name of a batch's object. The names of a log sort by offset.
+    /// Returns the name of the object that begins at this offset. The names of a log sort by offset.
     fn object_name(&self, base_offset: i64) -> String {
         format!("{}{base_offset:020}", self.prefix)
     }
 
-    /// The names of the objects, from that of the last batch which begins at or below `offset`.
+    /// The names of the objects, from the last one which begins at or below `offset`.
     fn objects_from(&self, offset: i64) -> impl Iterator<Item = String> {
-        let first = self.batches.range(..=offset).next_back().map_or(offset, |it| *it);
-        self.batches.range(first..).map(|it| self.object_name(*it))
+        let first = self.objects.range(..=offset).next_back().map_or(offset, |it| *it);
+        self.objects.range(first..).map(|it| self.object_name(*it))
     }
 
     // [
-    /// It is longer than the name of a batch, so no log takes it for one.
+    /// It is longer than the name of an object with batches, so no log takes it for one.
     fn checkpoint_name(&self) -> String {
         format!("{}checkpoint-of-producers", self.prefix)
     }
@@ -127,11 +147,7 @@ impl Log {
 
     /// Loads the log at its first use, and after a put with an unknown outcome.
     pub(crate) fn ensure_loaded(&mut self, store: &Store, now: Timestamp) -> Result<(), ErrorCode> {
-        if self.producers.needs_load() {
-            self.load(store, now).map_err(storage_error)
-        } else {
-            Ok(())
-        }
+        if self.queue.needs_load() { self.load(store, now).map_err(storage_error) } else { Ok(()) }
     }
 
     fn load(&mut self, store: &Store, now: Timestamp) -> Result<(), Box<dyn Error>> {
@@ -148,7 +164,7 @@ impl Log {
 
     fn load_tail(&mut self, store: &Store, now: Timestamp) -> Result<(), Box<dyn Error>> {
         // [
-        let mut replay = self.producers.begin_load(0, now)?;
+        let mut replay = self.queue.begin_load(0, now)?;
         let from = match store.get(&self.checkpoint_name()) {
             Err(error) if error.kind() == ErrorKind::NotFound => 0,
             checkpoint => replay.restore(&checkpoint?)?,
@@ -157,59 +173,74 @@ impl Log {
         // The prefix of partition 1 of topic `a` also matches the objects of a topic `a-1`.
         let name_length = self.object_name(0).len();
         let names = store.list(&self.prefix)?.into_iter().filter(|it| it.len() == name_length);
-        self.batches = names.map(|it| it[self.prefix.len()..].parse()).collect::<Result<_, _>>()?;
+        self.objects = names.map(|it| it[self.prefix.len()..].parse()).collect::<Result<_, _>>()?;
         let mut end = 0;
         for name in self.objects_from(from) {
-            let batch = read_batch(store, &name)?;
-            // [
-            replay.push(&batch)?;
-            // ]
-            end = RecordBatch::read(&batch)?.header().last_offset() + 1;
+            for batch in read_batches(store, &name)? {
+                // [
+                replay.push(&batch)?;
+                // ]
+                end = RecordBatch::read(&batch)?.header().last_offset() + 1;
+            }
         }
         self.end = end;
         // [
-        Ok(self.producers.finish_load(replay, end)?)
+        self.queue.finish_load(replay, end)?;
+        // The retry of a batch that the load has found waits for this.
+        self.queue.set_high_watermark(end);
         // ]
+        Ok(())
     }
 
-    /// Appends a batch, and returns its base offset.
-    pub(crate) fn append(
+    // [
+    /// Sends the responses that are ready, and begins a put of the batches that wait.
+    pub(crate) fn next_put(&mut self, store: &Store, clock: &impl Clock) -> Option<Put> {
+        // After a failed load, the queue gives each batch its error.
+        _ = self.ensure_loaded(store, clock.timestamp());
+        self.queue.handle_timeout(clock.monotonic());
+        let write = self.queue.next_write(self.end, MAX_OBJECT_BYTES, clock.timestamp());
+        while let Some(event) = self.queue.next_event() {
+            match event {
+                // The client may have gone.
+                ProducerEvent::Respond(to, result) => _ = to.send(result.map(|it| it.start)),
+                ProducerEvent::Room => self.room_signal.notify_waiters(),
+                ProducerEvent::Verify(_)
+                | ProducerEvent::Aborted(_)
+                | ProducerEvent::CheckpointReady => {
+                    unreachable!("this broker has neither transactions nor replicas")
+                }
+            }
+        }
+        self.is_writing = write.is_some();
+        Some(Put { write: write?, name: self.object_name(self.end) })
+    }
+
+    /// Call [`next_put`](Self::next_put) after it.
+    pub(crate) fn finish_put(
         &mut self,
         store: &Store,
-        batch: ClientBatch,
+        Put { write, .. }: Put,
+        outcome: WriteOutcome,
         now: Timestamp,
-    ) -> Result<i64, ErrorCode> {
-        // [
-        self.ensure_loaded(store, now)?;
-        let write = match self.producers.begin_write(batch, self.end, now)? {
-            BatchDecision::Write(write) => write,
-            BatchDecision::Duplicate(offsets) => return Ok(offsets.start),
-            BatchDecision::Busy(_) => unreachable!("the lock is held through each write"),
-        };
-        // ]
-        let outcome = match store.put_if_absent(&self.object_name(self.end), write.bytes()) {
-            Ok(()) => {
-                self.batches.insert(self.end);
-                self.end = write.offsets().end;
-                WriteOutcome::Stored
-            }
-            Err(error) if error.kind() == ErrorKind::StorageFull => WriteOutcome::NotStored,
-            // Another broker has written the object, or this put has, despite its error.
-            Err(_) => WriteOutcome::Unknown,
-        };
-        // [
-        let offsets = self.producers.finish_write(write, outcome, now)?;
+    ) {
+        let offsets = write.offsets();
+        self.queue.finish_write(write, outcome, now);
+        if outcome != WriteOutcome::Stored {
+            return;
+        }
+        self.objects.insert(offsets.start);
+        self.end = offsets.end;
         // Each put is durable, so the whole log is committed.
-        if self.batches.len() % CHECKPOINT_INTERVAL == 1
-            && let Some((_, checkpoint)) = self.producers.checkpoint(self.end)
+        self.queue.set_high_watermark(self.end);
+        if self.objects.len() % CHECKPOINT_INTERVAL == 1
+            && let Some((_, checkpoint)) = self.queue.checkpoint()
             && let Err(error) = store.put(&self.checkpoint_name(), &checkpoint)
         {
-            // The batch is stored. A load only reads more, from the previous checkpoint on.
+            // The batches are stored. A load only reads more, from the previous checkpoint on.
             eprintln!("a checkpoint cannot be stored: {error}");
         }
-        Ok(offsets.start)
-        // ]
     }
+    // ]
 
     /// Reads whole batches, from the one that contains `offset`. The first batch of a response may
     /// exceed `max_bytes`, or a large one would stall its consumer. Also returns whether that limit has
@@ -222,8 +253,9 @@ impl Log {
         is_first: bool,
         now: Timestamp,
     ) -> Result<(Vec<u8>, bool), ErrorCode> {
-        // An earlier broker may have gone on writing. After an error, its consumer would start anew.
-        if offset >= self.end
+        // An earlier broker may have gone on writing. After `OFFSET_OUT_OF_RANGE`, its consumer would
+        // start anew. During a put the object is most likely that put's, and a load fails.
+        if (offset > self.end || (offset == self.end && !self.is_writing))
             && store.contains(&self.object_name(self.end)).map_err(storage_error)?
         {
             self.load(store, now).map_err(storage_error)?;
@@ -233,11 +265,15 @@ impl Log {
         }
         let mut records = Vec::new();
         for name in self.objects_from(offset).take_while(|_| offset < self.end) {
-            let batch = read_batch(store, &name).map_err(storage_error)?;
-            if records.len() + batch.len() > max_bytes && !(is_first && records.is_empty()) {
-                return Ok((records, true));
+            for batch in read_batches(store, &name).map_err(storage_error)? {
+                if RecordBatch::read(&batch)?.header().last_offset() < offset {
+                    continue;
+                }
+                if records.len() + batch.len() > max_bytes && !(is_first && records.is_empty()) {
+                    return Ok((records, true));
+                }
+                records.extend(batch);
             }
-            records.extend(batch);
         }
         Ok((records, false))
     }
@@ -252,16 +288,9 @@ impl Log {
             _ => {}
         }
         for name in self.objects_from(0) {
-            let bytes = read_batch(store, &name).map_err(storage_error)?;
-            let batch = RecordBatch::read(&bytes)?;
-            if batch.header().max_timestamp.as_millis() < time {
-                continue;
-            }
-            for record in batch.records().map_err(|_| ErrorCode::UnsupportedCompressionType)? {
-                let record = record?;
-                if record.timestamp.as_millis() >= time {
-                    let offset = batch.header().base_offset + i64::from(record.offset_delta);
-                    return Ok((offset, record.timestamp.as_millis()));
+            for batch in read_batches(store, &name).map_err(storage_error)? {
+                if let Some(found) = find_time(&RecordBatch::read(&batch)?, time)? {
+                    return Ok(found);
                 }
             }
         }
@@ -269,11 +298,55 @@ impl Log {
     }
 }
 
-/// Reads the batch of an object. Up to version 0.1.11, its producer's entry was stored behind it.
-fn read_batch(store: &Store, name: &str) -> Result<Vec<u8>, Box<dyn Error>> {
-    let mut object = store.get(name)?;
-    object.truncate(RecordBatch::read_first(&object)?.0.bytes().len());
-    Ok(object)
+/// The next object of a log.
+pub(crate) struct Put {
+    name: String,
+    write: BatchWrite,
+}
+
+impl Put {
+    /// It needs no lock, so further batches join the queue meanwhile.
+    pub(crate) fn run(&self, store: &Store) -> WriteOutcome {
+        let batches = self.write.bytes();
+        let start = if RecordBatch::read(batches).is_ok() { &[] } else { SEVERAL_BATCHES };
+        match store.put_if_absent(&self.name, &[start, batches].concat()) {
+            Ok(()) => WriteOutcome::Stored,
+            Err(error) if error.kind() == ErrorKind::StorageFull => WriteOutcome::NotStored,
+            // Another broker has written the object, or this put has, despite its error.
+            Err(_) => WriteOutcome::Unknown,
+        }
+    }
+}
+
+/// Reads the batches of an object.
+fn read_batches(store: &Store, name: &str) -> Result<Vec<Vec<u8>>, Box<dyn Error>> {
+    let object = store.get(name)?;
+    let Some(mut rest) = object.strip_prefix(SEVERAL_BATCHES) else {
+        // Up to version 0.1.11, the producer's entry was stored behind the batch.
+        return Ok(vec![RecordBatch::read_first(&object)?.0.bytes().to_vec()]);
+    };
+    let mut batches = Vec::new();
+    while !rest.is_empty() {
+        let (batch, after) = RecordBatch::read_first(rest)?;
+        batches.push(batch.bytes().to_vec());
+        rest = after;
+    }
+    Ok(batches)
+}
+
+/// The offset and the timestamp of a batch's first record at or after `time`.
+fn find_time(batch: &RecordBatch<'_>, time: i64) -> Result<Option<(i64, i64)>, ErrorCode> {
+    if batch.header().max_timestamp.as_millis() < time {
+        return Ok(None);
+    }
+    for record in batch.records().map_err(|_| ErrorCode::UnsupportedCompressionType)? {
+        let record = record?;
+        if record.timestamp.as_millis() >= time {
+            let offset = batch.header().base_offset + i64::from(record.offset_delta);
+            return Ok(Some((offset, record.timestamp.as_millis())));
+        }
+    }
+    Ok(None)
 }
 
 fn storage_error(error: impl std::fmt::Display) -> ErrorCode {

@@ -1,9 +1,11 @@
-//! A broker over an object store: each batch is an object of its own. It has its own wire types,
-//! and an async lock per partition. A checkpoint of each partition's producers keeps its load short.
+//! A broker over an object store. It has its own wire types, and an async lock and a task per
+//! partition. The batches that arrive during a partition's put share its next object, also those of
+//! one connection. A checkpoint of each partition's producers keeps its load short.
 //!
-//! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest takes
-//! from the crate only its error codes, and its reader of batches. For a complete broker on an object
-//! store, see `crates/diskless`, which is a host of `wire::standalone`.
+//! The lines between `// [` and `// ]` add fetch sessions, and the `ProducerQueue` that has the
+//! idempotent producers and the group commit. The rest takes from the crate only its error codes, and
+//! its reader of batches. For a complete broker on an object store, see `crates/diskless`, which is a
+//! host of `wire::standalone`.
 //!
 //! Run one broker for each directory: two would fail each other's producers. It never calls `expire`,
 //! so a partition that gets no more batches keeps its producers. It does not decompress, so it refuses
@@ -24,7 +26,7 @@ use kafka_coordination::fetch::{
     CacheConfig, FetchCache, FetchMetadata, FetchParams, FetchRequest, PartitionRead,
     PartitionRequest, response_topics,
 };
-use kafka_coordination::producer::{BatchRejection, ProducerConnection};
+use kafka_coordination::producer::{BatchRejection, ProduceOptions, ProducerConnection};
 use kafka_coordination::{Clock, ErrorCode, SystemClock, TopicId};
 // ]
 use log::{Log, Store};
@@ -34,11 +36,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex as SyncMutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
 use tokio::task::block_in_place;
-use tokio::time::{Instant, timeout_at};
-use wire::{Reader, Writer};
+use tokio::time::{Instant, timeout, timeout_at};
+use wire::{Reader, Topics, Writer};
 
 /// The number of partitions of each topic.
 const PARTITIONS: i32 = 3;
@@ -47,14 +50,31 @@ const PARTITIONS: i32 = 3;
 const API_VERSIONS: [[i16; 3]; 6] =
     [[0, 3, 3], [1, 7, 7], [2, 1, 1], [3, 1, 1], [18, 0, 0], [22, 0, 0]];
 const INVALID_TOPIC_EXCEPTION: i16 = 17;
+/// A connection is not read while this many of its requests wait behind the oldest one.
+const MAX_PIPELINED: usize = 8;
 
-/// The logs, by topic and partition.
-type Logs = HashMap<(String, i32), Arc<Mutex<Log>>>;
+struct Partition {
+    log: Mutex<Log>,
+    /// Wakes the task that writes the log.
+    batch_signal: Notify,
+}
+
+/// The base offset of a batch, or its error. The partition's task may still have to send it.
+type Outcome = Result<oneshot::Receiver<Result<i64, ErrorCode>>, ErrorCode>;
+
+/// A request that waits for its turn to get a response.
+enum Request {
+    /// Its batches are in their queues.
+    Produce { correlation_id: i32, acks: i16, outcomes: Topics<(i32, Outcome)> },
+    /// It begins only in its turn, so it sees the records of the requests before it.
+    Other(Vec<u8>),
+}
 
 struct Broker {
     port: i32,
     store: Store,
-    logs: SyncMutex<Logs>,
+    /// By topic and index.
+    partitions: SyncMutex<HashMap<(String, i32), Arc<Partition>>>,
     /// Signals each append to the delayed fetches.
     append_signal: watch::Sender<()>,
     // [
@@ -70,88 +90,129 @@ fn is_topic(name: &str) -> bool {
 }
 
 impl Broker {
-    fn log(&self, topic: &str, partition: i32) -> Result<Arc<Mutex<Log>>, ErrorCode> {
-        if !is_topic(topic) || !(0..PARTITIONS).contains(&partition) {
+    fn partition(self: &Arc<Self>, topic: &str, index: i32) -> Result<Arc<Partition>, ErrorCode> {
+        if !is_topic(topic) || !(0..PARTITIONS).contains(&index) {
             return Err(ErrorCode::UnknownTopicOrPartition);
         }
-        let mut logs = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
-        let log = logs.entry((topic.to_owned(), partition));
-        Ok(Arc::clone(log.or_insert_with(|| Arc::new(Mutex::new(Log::new(topic, partition))))))
+        let mut partitions = self.partitions.lock().unwrap_or_else(PoisonError::into_inner);
+        let partition = partitions.entry((topic.to_owned(), index)).or_insert_with(|| {
+            let log = Mutex::new(Log::new(topic, index));
+            let partition = Arc::new(Partition { log, batch_signal: Notify::new() });
+            tokio::spawn(Arc::clone(self).write_log(Arc::clone(&partition)));
+            partition
+        });
+        Ok(Arc::clone(partition))
     }
 
     /// Reads from a log, after its load.
     async fn with_log<T>(
-        &self,
+        self: &Arc<Self>,
         topic: &str,
-        partition: i32,
+        index: i32,
         read: impl FnOnce(&mut Log) -> Result<T, ErrorCode>,
     ) -> Result<T, ErrorCode> {
-        let mut log = self.log(topic, partition)?.lock_owned().await;
+        let partition = self.partition(topic, index)?;
+        let mut log = partition.log.lock().await;
         block_in_place(|| {
             log.ensure_loaded(&self.store, self.clock.timestamp())?;
             read(&mut log)
         })
     }
 
-    /// Returns the base offset.
-    async fn append(
-        &self,
-        connection: &mut ProducerConnection,
-        topic: &str,
-        partition: i32,
-        bytes: Vec<u8>,
-    ) -> Result<i64, BatchRejection> {
-        // [
-        let batch = connection.check(topic, partition, bytes)?;
-        // ]
-        let mut log = self.log(topic, partition)?.lock_owned().await;
-        // No `await` lies inside an append, so nothing can cancel its put.
-        let result = block_in_place(|| log.append(&self.store, batch, self.clock.timestamp()));
-        // A load can find new batches too.
-        self.append_signal.send_replace(());
-        Ok(result?)
+    // [
+    /// A partition's task. It belongs to no connection, so no client can cancel its put.
+    async fn write_log(self: Arc<Self>, partition: Arc<Partition>) {
+        let (store, clock) = (&self.store, &self.clock);
+        let mut log = partition.log.lock().await;
+        loop {
+            let old_end = log.end;
+            let put = block_in_place(|| log.next_put(store, clock));
+            let deadline = log.queue.next_deadline();
+            if log.end != old_end {
+                // A load has found new batches.
+                self.append_signal.send_replace(());
+            }
+            drop(log);
+            if let Some(put) = put {
+                let outcome = block_in_place(|| put.run(store));
+                log = partition.log.lock().await;
+                block_in_place(|| log.finish_put(store, put, outcome, clock.timestamp()));
+                self.append_signal.send_replace(());
+            } else {
+                let ms = deadline.map_or(i64::MAX, |it| it.millis_since(clock.monotonic()));
+                let wait = Duration::from_millis(ms.try_into().unwrap_or(0));
+                _ = timeout(wait, partition.batch_signal.notified()).await;
+                log = partition.log.lock().await;
+            }
+        }
     }
 
-    /// Returns whether the client expects the response, or `None` if the connection is to be closed.
-    async fn produce(
-        &self,
+    /// Queues a batch. While the queue is full it waits, and so its connection is not read.
+    async fn submit(
+        self: &Arc<Self>,
         connection: &mut ProducerConnection,
+        (topic, index): (&str, i32),
+        bytes: Vec<u8>,
+        options: &ProduceOptions<'_>,
+    ) -> Result<oneshot::Receiver<Result<i64, ErrorCode>>, BatchRejection> {
+        let mut batch = connection.check(topic, index, bytes)?;
+        let partition = self.partition(topic, index)?;
+        let (mut responder, outcome) = oneshot::channel();
+        loop {
+            let mut log = partition.log.lock().await;
+            let Err(returned) = log.queue.submit(responder, batch, options) else { break };
+            (responder, batch) = returned;
+            // The wait begins under the lock, or it could miss the signal.
+            let room_signal = Arc::clone(&log.room_signal);
+            let room = room_signal.notified();
+            drop(log);
+            room.await;
+        }
+        partition.batch_signal.notify_one();
+        Ok(outcome)
+    }
+    // ]
+
+    /// Queues the batches of a request. `None` closes the connection.
+    async fn begin_produce(
+        self: &Arc<Self>,
+        connection: &mut ProducerConnection,
+        correlation_id: i32,
         request: &mut Reader<'_>,
-        response: &mut Writer,
-    ) -> Option<bool> {
+    ) -> Option<Request> {
         request.string()?;
-        let (acks, _timeout_ms) = (request.i16()?, request.i32()?);
+        let (acks, timeout_ms) = (request.i16()?, request.i32()?);
         let batches = request.topics(|it| {
             let (index, size) = (it.i32()?, it.i32()?);
             Some((index, it.bytes(size.try_into().ok()?)?.to_vec()))
         })?;
-        let (mut topic_results, mut has_error) = (Vec::new(), false);
+        // [
+        let deadline = self.clock.monotonic().saturating_add(timeout_ms.into());
+        // Without a transactional id, the queue rejects each batch of a transaction.
+        let options = ProduceOptions { version: 3, acks, transactional_id: None, deadline };
+        // ]
+        let mut outcomes = Vec::new();
         for (topic, partitions) in batches {
-            let mut results = Vec::new();
+            let mut of_topic = Vec::new();
             for (index, batch) in partitions {
-                let (error, offset) = match self.append(connection, &topic, index, batch).await {
-                    Ok(offset) => (ErrorCode::None, offset),
-                    // This is Kafka's code for a storage error in `Produce` v3.
-                    Err(BatchRejection::Respond(ErrorCode::KafkaStorageError)) => {
-                        (ErrorCode::NotLeaderOrFollower, -1)
-                    }
-                    Err(BatchRejection::Respond(error)) => (error, -1),
+                let outcome = match self.submit(connection, (&topic, index), batch, &options).await
+                {
+                    Ok(outcome) => Ok(outcome),
+                    Err(BatchRejection::Respond(error)) => Err(error),
                     Err(BatchRejection::Close) => return None,
                 };
-                has_error |= error != ErrorCode::None;
-                results.push((index, error, offset));
+                of_topic.push((index, outcome));
             }
-            topic_results.push((topic, results));
+            outcomes.push((topic, of_topic));
         }
-        response.topics(&topic_results, |it, &(index, error, offset)| {
-            it.i32(index).i16(error.code()).i64(offset).i64(-1);
-        });
-        response.i32(0);
-        // Without a response, only a closed connection tells the client of an error.
-        (acks != 0 || !has_error).then_some(acks != 0)
+        Some(Request::Produce { correlation_id, acks, outcomes })
     }
 
-    async fn fetch(&self, request: &mut Reader<'_>, response: &mut Writer) -> Option<()> {
+    async fn fetch(
+        self: &Arc<Self>,
+        request: &mut Reader<'_>,
+        response: &mut Writer,
+    ) -> Option<()> {
         request.i32()?;
         let deadline = Instant::now() + Duration::from_millis(request.i32()?.try_into().ok()?);
         let min_bytes: usize = request.i32()?.try_into().ok()?;
@@ -238,7 +299,11 @@ impl Broker {
     }
     // ]
 
-    async fn list_offsets(&self, request: &mut Reader<'_>, response: &mut Writer) -> Option<()> {
+    async fn list_offsets(
+        self: &Arc<Self>,
+        request: &mut Reader<'_>,
+        response: &mut Writer,
+    ) -> Option<()> {
         request.i32()?;
         let requested = request.topics(|it| Some((it.i32()?, it.i64()?)))?;
         let mut topic_offsets = Vec::new();
@@ -278,56 +343,120 @@ impl Broker {
         Some(())
     }
 
-    /// Handles one request after the other, until the client disconnects or sends an invalid one.
-    async fn serve(&self, mut client: TcpStream) -> Option<()> {
+    /// The response to any request but `Produce`.
+    async fn respond(self: &Arc<Self>, request: &mut Reader<'_>) -> Option<Writer> {
+        let (api, version, correlation_id) = request.header()?;
+        let mut response = Writer::default();
+        response.i32(correlation_id);
+        match api {
+            1 => self.fetch(request, &mut response).await?,
+            2 => self.list_offsets(request, &mut response).await?,
+            3 => self.metadata(request, &mut response)?,
+            18 => {
+                // A client that sent a newer version gets `UNSUPPORTED_VERSION`, and retries.
+                response.i16(if version == 0 { 0 } else { 35 }).count(API_VERSIONS.len());
+                API_VERSIONS.iter().flatten().for_each(|&value| {
+                    response.i16(value);
+                });
+            }
+            // [
+            22 => {
+                let id = self.next_producer_id.fetch_add(1, Ordering::Relaxed);
+                response.i32(0).i16(0).i64(id).i16(0);
+            }
+            // ]
+            _ => return None,
+        }
+        Some(response)
+    }
+
+    /// Reads requests, until the client disconnects or sends an invalid one.
+    async fn read_requests(
+        self: &Arc<Self>,
+        mut client: ReadHalf<'_>,
+        requests: mpsc::Sender<Request>,
+    ) -> Option<()> {
         // [
         let mut connection = ProducerConnection::new();
         // ]
         loop {
+            let slot = requests.reserve().await.ok()?;
             let length =
                 client.read_u32().await.ok().filter(|it| *it <= 100 << 20)?.try_into().ok()?;
             let mut bytes = vec![0; length];
             client.read_exact(&mut bytes).await.ok()?;
             let mut request = Reader(&bytes);
-            let (api, version) = (request.i16()?, request.i16()?);
-            let mut response = Writer::default();
-            response.i32(request.i32()?);
-            request.string()?;
-            match api {
-                0 => {
-                    // A client takes a response that it does not expect for an error.
-                    if !self.produce(&mut connection, &mut request, &mut response).await? {
-                        continue;
+            slot.send(match request.header()? {
+                (0, _, id) => self.begin_produce(&mut connection, id, &mut request).await?,
+                _ => Request::Other(bytes),
+            });
+        }
+    }
+
+    /// Sends the responses in the order of their requests. Its end closes the connection.
+    async fn write_responses(
+        self: &Arc<Self>,
+        mut client: WriteHalf<'_>,
+        mut requests: mpsc::Receiver<Request>,
+    ) -> Option<()> {
+        loop {
+            let response = match requests.recv().await? {
+                Request::Produce { correlation_id, acks, outcomes } => {
+                    match (acks, finish_produce(correlation_id, outcomes).await?) {
+                        // Without a response, only a closed connection tells the client of an error.
+                        (0, (_, true)) => return None,
+                        // A client takes a response that it does not expect for an error.
+                        (0, _) => continue,
+                        (_, (response, _)) => response,
                     }
                 }
-                1 => self.fetch(&mut request, &mut response).await?,
-                2 => self.list_offsets(&mut request, &mut response).await?,
-                3 => self.metadata(&mut request, &mut response)?,
-                18 => {
-                    // A client that sent a newer version gets `UNSUPPORTED_VERSION`, and retries.
-                    response.i16(if version == 0 { 0 } else { 35 }).count(API_VERSIONS.len());
-                    API_VERSIONS.iter().flatten().for_each(|&value| {
-                        response.i16(value);
-                    });
-                }
-                // [
-                22 => {
-                    let id = self.next_producer_id.fetch_add(1, Ordering::Relaxed);
-                    response.i32(0).i16(0).i64(id).i16(0);
-                }
-                // ]
-                _ => return None,
-            }
-            let length = response.0.len().try_into().ok()?;
-            client.write_i32(length).await.ok()?;
-            client.write_all(&response.0).await.ok()?;
+                Request::Other(bytes) => self.respond(&mut Reader(&bytes)).await?,
+            };
+            client.write_all(&Writer::default().bytes(&response.0).0).await.ok()?;
+        }
+    }
+
+    async fn serve(self: Arc<Self>, mut client: TcpStream) {
+        let (reader, writer) = client.split();
+        let (sender, receiver) = mpsc::channel(MAX_PIPELINED);
+        // The requests that were read still get their responses.
+        let reading = async {
+            self.read_requests(reader, sender).await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = reading => {}
+            _ = self.write_responses(writer, receiver) => {}
         }
     }
 }
 
+/// Waits for the batches of a request. Returns its response, and whether that has an error.
+async fn finish_produce(
+    correlation_id: i32,
+    outcomes: Topics<(i32, Outcome)>,
+) -> Option<(Writer, bool)> {
+    let (mut response, mut has_error) = (Writer::default(), false);
+    response.i32(correlation_id).count(outcomes.len());
+    for (topic, partitions) in outcomes {
+        response.string(&topic).count(partitions.len());
+        for (index, outcome) in partitions {
+            let result = match outcome {
+                Ok(queued) => queued.await.ok()?,
+                Err(error) => Err(error),
+            };
+            has_error |= result.is_err();
+            let error = result.err().map_or(0, ErrorCode::code);
+            response.i32(index).i16(error).i64(result.unwrap_or(-1)).i64(-1);
+        }
+    }
+    response.i32(0);
+    Some((response, has_error))
+}
+
 // [
 /// Pairs each partition with its topic name. These versions have no topic ids.
-fn by_name<T: Copy>(topics: &wire::Topics<T>) -> impl Iterator<Item = (TopicId, &str, T)> {
+fn by_name<T: Copy>(topics: &Topics<T>) -> impl Iterator<Item = (TopicId, &str, T)> {
     topics.iter().flat_map(|(name, items)| items.iter().map(|&it| (TopicId::ZERO, &**name, it)))
 }
 // ]
@@ -359,7 +488,7 @@ async fn run(listener: TcpListener, store: Store, advertised: u16) -> io::Result
     let broker = Arc::new(Broker {
         port: advertised.into(),
         store,
-        logs: SyncMutex::default(),
+        partitions: SyncMutex::default(),
         append_signal: watch::Sender::new(()),
         // [
         next_producer_id: AtomicI64::new(first_id),
@@ -370,7 +499,8 @@ async fn run(listener: TcpListener, store: Store, advertised: u16) -> io::Result
     println!("listening on {}", listener.local_addr()?);
     loop {
         let (client, _) = listener.accept().await?;
-        let broker = Arc::clone(&broker);
-        tokio::spawn(async move { broker.serve(client).await });
+        // Otherwise a response could wait until the client has acknowledged the one before it.
+        _ = client.set_nodelay(true);
+        tokio::spawn(Arc::clone(&broker).serve(client));
     }
 }

@@ -5,12 +5,15 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use kafka_coordination::producer::{BatchHeader, encode_records};
-use kafka_coordination::{ErrorCode, Timestamp};
+use kafka_coordination::producer::{
+    BatchHeader, ProduceOptions, ProducerConnection, RecordBatch, encode_records,
+};
+use kafka_coordination::{Clock, ErrorCode, SystemClock, Timestamp};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
+use tokio::sync::oneshot;
 
-use crate::log::{CHECKPOINT_INTERVAL, Store};
+use crate::log::{CHECKPOINT_INTERVAL, Log, Store};
 use crate::wire::{Reader, Writer};
 
 const FIRST_OBJECT: &str = "orders-0-00000000000000000000";
@@ -51,6 +54,7 @@ impl Server {
 
     fn connect(&self) -> Client {
         let stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
+        stream.set_nodelay(true).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         Client(stream)
     }
@@ -84,7 +88,12 @@ impl Client {
 
     /// Returns the error code and the base offset.
     fn produce_to(&mut self, topic: &str, partition: i32, batch: &[u8]) -> Option<(i16, i64)> {
-        let response = self.call(0, 3, &produce_request(-1, topic, partition, batch))?;
+        self.send(0, 3, &produce_request(-1, topic, partition, batch));
+        self.produce_response()
+    }
+
+    fn produce_response(&mut self) -> Option<(i16, i64)> {
+        let response = self.response()?;
         let topics = Reader(&response).topics(|it| Some((it.i32()?, it.i16()?, it.i64()?)));
         let (_, error, base_offset) = topics.unwrap()[0].1[0];
         Some((error, base_offset))
@@ -132,11 +141,15 @@ fn produce_request(acks: i16, topic: &str, partition: i32, batch: &[u8]) -> Writ
 
 /// A batch with one record from 1970.
 fn batch(producer_id: i64, base_sequence: i32) -> Vec<u8> {
+    batch_with(producer_id, base_sequence, b"v")
+}
+
+fn batch_with(producer_id: i64, base_sequence: i32, value: &[u8]) -> Vec<u8> {
     let mut header = BatchHeader::new(Timestamp::from_millis(1_000));
     if producer_id >= 0 {
         header = BatchHeader { producer_id, producer_epoch: 0, base_sequence, ..header };
     }
-    encode_records(header, [(&b"k"[..], Some(&b"v"[..]))]).unwrap()
+    encode_records(header, [(&b"k"[..], Some(value))]).unwrap()
 }
 
 #[test]
@@ -328,4 +341,108 @@ fn an_object_of_release_0_1_10_opens() {
     let mut client = server.connect();
     assert_eq!(client.produce(&batch(7, 0)), Some((0, 0)));
     assert_eq!(client.produce(&batch(7, 1)), Some((0, 1)));
+}
+
+/// Stores six batches of producer 7, of which the last five arrive during the put of the first.
+fn write_two_objects(store: &Store) -> Log {
+    let (mut log, clock) = (Log::new("orders", 0), SystemClock::new());
+    let deadline = clock.monotonic().saturating_add(60_000);
+    let options = ProduceOptions { version: 3, acks: -1, transactional_id: None, deadline };
+    let mut connection = ProducerConnection::new();
+    let mut submit = |log: &mut Log, sequence| {
+        let (responder, outcome) = oneshot::channel();
+        let batch = connection.check("orders", 0, batch(7, sequence)).unwrap();
+        log.queue.submit(responder, batch, &options).unwrap();
+        outcome
+    };
+    let mut outcomes = vec![submit(&mut log, 0)];
+    let mut next = log.next_put(store, &clock);
+    outcomes.extend((1..6).map(|it| submit(&mut log, it)));
+    while let Some(put) = next {
+        let outcome = put.run(store);
+        // A consumer at the end of the log neither gets the object early, nor fails over it.
+        assert_eq!(log.read(store, log.end, 1 << 20, true, clock.timestamp()), Ok((vec![], false)));
+        log.finish_put(store, put, outcome, clock.timestamp());
+        next = log.next_put(store, &clock);
+    }
+    for (offset, mut outcome) in (0..).zip(outcomes) {
+        assert_eq!(outcome.try_recv(), Ok(Ok(offset)));
+    }
+    log
+}
+
+#[test]
+fn the_batches_that_arrive_during_a_put_share_an_object_and_are_read_one_by_one() {
+    let directory = TempDirectory::new();
+    let store = Store(directory.0.clone());
+    let mut log = write_two_objects(&store);
+    assert_eq!(store.list("").unwrap(), [FIRST_OBJECT, SECOND_OBJECT, CHECKPOINT]);
+    for offset in 0..6 {
+        let (records, is_limited) =
+            log.read(&store, offset, 1, true, Timestamp::from_millis(0)).unwrap();
+        assert_eq!(RecordBatch::read(&records).unwrap().header().base_offset, offset);
+        assert_eq!(is_limited, offset < 5);
+    }
+}
+
+#[test]
+fn the_retries_of_batches_that_share_an_object_are_recognised_after_a_restart() {
+    let directory = TempDirectory::new();
+    write_two_objects(&Store(directory.0.clone()));
+    produce_after_start(&directory, 1..7);
+}
+
+#[test]
+fn release_0_2_0_reads_an_object_with_one_batch_and_refuses_one_with_several() {
+    let directory = TempDirectory::new();
+    let store = Store(directory.0.clone());
+    write_two_objects(&store);
+    // It takes the first batch of an object for all of it.
+    let opens = |name| RecordBatch::read_first(&store.get(name).unwrap()).is_ok();
+    assert_eq!([FIRST_OBJECT, SECOND_OBJECT].map(opens), [true, false]);
+}
+
+/// Each producer sends its batches in a connection of its own, with five in flight. Each batch must be
+/// stored, behind the one before it. Returns the number of objects.
+fn produce_at_once(producer_ids: &[i64], batches: i32, value: &[u8]) -> usize {
+    const IN_FLIGHT: i32 = 5;
+    let directory = TempDirectory::new();
+    let server = Server::start(&directory);
+    let produce = |producer_id| {
+        let (mut client, mut offsets) = (server.connect(), Vec::new());
+        for sequence in 0..batches + IN_FLIGHT {
+            if sequence >= IN_FLIGHT {
+                let (error, offset) = client.produce_response().unwrap();
+                assert_eq!(error, 0);
+                offsets.push(offset);
+            }
+            if sequence < batches {
+                let batch = batch_with(producer_id, sequence, value);
+                client.send(0, 3, &produce_request(-1, "orders", 0, &batch));
+            }
+        }
+        assert!(offsets.is_sorted_by(|one, next| one < next), "{offsets:?}");
+    };
+    std::thread::scope(|scope| {
+        for &producer_id in producer_ids {
+            scope.spawn(move || produce(producer_id));
+        }
+    });
+    Store(directory.0.clone()).list("orders-0-0").unwrap().len()
+}
+
+#[test]
+fn pipelined_batches_share_their_puts() {
+    for producer_ids in [&[0][..], &[0, 1, 2, 3, 4, 5, 6, 7, 8, 9]] {
+        let (objects, batches) =
+            (produce_at_once(producer_ids, 200, b"v"), producer_ids.len() * 200);
+        println!("{batches} batches of {} producers are in {objects} objects", producer_ids.len());
+        assert!(objects < batches);
+    }
+}
+
+#[test]
+fn a_full_queue_refuses_and_reorders_no_batch_of_producers_without_idempotence() {
+    // They have 50 MB in flight, which is three times what the queue takes.
+    assert!(produce_at_once(&[-1; 10], 8, &vec![0; 1_000_000]) >= 20);
 }
