@@ -32,6 +32,7 @@ import linked
 import operator_tools
 import own_tests
 import pattern
+import queued_transactions
 import refusals
 import refused_transactions
 import released
@@ -76,6 +77,7 @@ IN_EACH_TURN = (
     "refusals-diskless",
     refused_transactions.PREFIX,
     expired_producers.PREFIX,
+    queued_transactions.PREFIX,
     linked.IN_CI,
     table.PREFIX,
 )
@@ -356,6 +358,7 @@ def with_files(run_scenario, kinds, options, program):
             run_scenario(f"regexes-{name}", pattern.on_the_broker, consumers, start=start)
     if is_example:
         broker_layer.run_scenarios(run_scenario, kinds)
+        queued_transactions.run_scenarios(run_scenario, kinds)
         linked.run_scenarios(run_scenario, kinds, is_selected=bool(options.only))
 
 

@@ -20,6 +20,7 @@ import linked
 import operator_tools
 import own_tests
 import pattern
+import queued_transactions
 import refusals
 import refused_transactions
 import released
@@ -75,6 +76,7 @@ DESCRIPTIONS: Descriptions = {
     "late-pool": late_requests.pool,
     "linked": linked.run_scenarios,
     "expired-producer": expired_producers.run_scenarios,
+    "queued-transactions": queued_transactions.run_scenarios,
     "host-stored-groups": stored_groups.kills,
     "host-broker-layer": broker_layer.copies,
     "host-broker-layer-descriptors": broker_layer.idle_connections,

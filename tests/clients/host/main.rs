@@ -1,11 +1,13 @@
-//! A broker for the scenarios of `../driver/linked.py` and `../driver/expired_producers.py`. It serves
-//! only producers, keeps its logs in memory, and has faults on command. It is no example to copy.
+//! A broker for the scenarios of `linked.py`, `expired_producers.py` and `queued_transactions.py` in
+//! `../driver`. It keeps its logs in memory, and has faults on command. It is no example to copy.
 //!
-//! `faulty_host guide|pending|combined|queue`
+//! `faulty_host guide|pending|combined|queue|transactions-1|transactions-2`
 //!
-//! `guide` runs the code of the guide to `producer`. The others run the `broker` layer, each with one
-//! way to write. The program prints its address. Then it reads one command a line, and prints one
-//! line for each:
+//! The program prints its address. Then it reads one command a line, and prints one line for each.
+//! The last two modes have that level of `transaction.version`, and [their own commands](transactions).
+//!
+//! The first four serve only producers. `guide` runs the code of the guide to `producer`. The others
+//! run the `broker` layer, each with one way to write. These are their commands:
 //!
 //! | command | effect |
 //! | --- | --- |
@@ -34,11 +36,14 @@
 
 mod guide;
 mod layer;
+mod network;
 mod server;
 mod storage;
 mod topics;
+mod transactions;
 
 use guide::GuidePartition;
+use kafka_coordination::TransactionVersion;
 use layer::{LayerPartition, Way};
 use topics::Topics;
 
@@ -50,6 +55,10 @@ fn main() {
         Some("pending") => on_layer(Way::Pending),
         Some("combined") => on_layer(Way::Combined),
         Some("queue") => on_layer(Way::Queue),
-        _ => panic!("usage: faulty_host guide|pending|combined|queue"),
+        Some("transactions-1") => transactions::run(TransactionVersion::V1),
+        Some("transactions-2") => transactions::run(TransactionVersion::V2),
+        _ => {
+            panic!("usage: faulty_host guide|pending|combined|queue|transactions-1|transactions-2")
+        }
     }
 }

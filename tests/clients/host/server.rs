@@ -1,34 +1,20 @@
-//! The sockets and the commands. One thread handles all requests.
+//! The requests and the commands of the hosts without transactions. One thread handles them all.
 
+use crate::network::{Event, api_versions, context, listen, metadata, send};
 use crate::storage::Fault;
-use crate::topics::{NODE_ID, Partition, Topics, now};
+use crate::topics::{Partition, Topics, now};
 use kafka_coordination::ErrorCode;
-use kafka_coordination::metadata::{ClusterImage, TopicView};
-use kafka_coordination::wire::bytes::{Bytes, BytesMut};
-use kafka_coordination::wire::dispatch::{self, Context};
+use kafka_coordination::wire::bytes::Bytes;
 use kafka_coordination::wire::kafka_protocol::messages::{
     ApiKey, InitProducerIdResponse, RequestHeader, RequestKind, ResponseKind,
 };
-use kafka_coordination::wire::{Preamble, decode_request, encode_response};
+use kafka_coordination::wire::{Preamble, decode_request};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
-use std::sync::mpsc::{self, Sender};
-use std::thread;
+use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
-const MAX_API_VERSIONS: i16 = 5;
 /// Twice the default of `producer.id.expiration.ms`.
 const EXPIRED_MS: i64 = 2 * 86_400_000;
-
-/// The numbers identify connections.
-enum Event {
-    Command(String),
-    Connected(usize, TcpStream),
-    Request(usize, Bytes),
-    Disconnected(usize),
-    End,
-}
 
 struct Connection<P: Partition> {
     socket: TcpStream,
@@ -60,20 +46,9 @@ struct Server<P: Partition> {
 
 /// Returns at the end of the standard input.
 pub(crate) fn run<P: Partition>(topics: Topics<P>) {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let address = listener.local_addr().unwrap();
-    println!("{address}");
-    let (sender, events) = mpsc::channel();
-    let commands = sender.clone();
-    thread::spawn(move || accept(&listener, &sender));
-    thread::spawn(move || {
-        for line in io::stdin().lines() {
-            commands.send(Event::Command(line.unwrap())).unwrap();
-        }
-        commands.send(Event::End).unwrap();
-    });
+    let (port, events) = listen();
     let mut server = Server {
-        port: address.port(),
+        port,
         topics,
         connections: BTreeMap::new(),
         held: BTreeSet::new(),
@@ -96,39 +71,6 @@ pub(crate) fn run<P: Partition>(topics: Topics<P>) {
         }
         server.serve_connections();
     }
-}
-
-fn accept(listener: &TcpListener, events: &Sender<Event>) {
-    for (id, socket) in listener.incoming().enumerate() {
-        let (mut socket, events) = (socket.unwrap(), events.clone());
-        socket.set_nodelay(true).unwrap();
-        events.send(Event::Connected(id, socket.try_clone().unwrap())).unwrap();
-        thread::spawn(move || {
-            while let Ok(frame) = read_frame(&mut socket) {
-                events.send(Event::Request(id, frame)).unwrap();
-            }
-            events.send(Event::Disconnected(id)).unwrap();
-        });
-    }
-}
-
-fn read_frame(socket: &mut TcpStream) -> io::Result<Bytes> {
-    let mut length = [0; 4];
-    socket.read_exact(&mut length)?;
-    let mut frame = vec![0; u32::from_be_bytes(length).try_into().unwrap()];
-    socket.read_exact(&mut frame)?;
-    Ok(frame.into())
-}
-
-fn send(socket: &mut TcpStream, preamble: Preamble, response: &ResponseKind) -> Option<()> {
-    let mut bytes = BytesMut::new();
-    encode_response(preamble, response, &mut bytes).unwrap();
-    let length = u32::try_from(bytes.len()).unwrap().to_be_bytes();
-    socket.write_all(&[&length, &*bytes].concat()).ok()
-}
-
-fn context<'a>(header: &'a RequestHeader, image: &'a ClusterImage) -> Context<'a> {
-    Context::new(header, Ipv4Addr::LOCALHOST.into(), image, 1, 1)
 }
 
 impl<P: Partition> Server<P> {
@@ -281,26 +223,16 @@ impl<P: Partition> Server<P> {
     ) -> ResponseKind {
         if api_key == ApiKey::ApiVersions as i16 {
             let apis = [
-                (ApiKey::ApiVersions, 0..=MAX_API_VERSIONS),
-                (ApiKey::Metadata, 0..=13),
-                (ApiKey::InitProducerId, 0..=5),
                 (ApiKey::Produce, 3..=P::MAX_PRODUCE_VERSION),
                 // Without it, librdkafka does not write batches of the current format.
                 (ApiKey::Fetch, 4..=4),
             ];
-            let is_served = api_version <= MAX_API_VERSIONS;
-            let error = if is_served { ErrorCode::None } else { ErrorCode::UnsupportedVersion };
-            let response = dispatch::api_versions_response(api_version, apis, &[]);
-            return response.with_error_code(error.code()).into();
+            return api_versions(api_version, apis, &[]);
         }
         let (header, request) = decode_request(frame).unwrap();
         match request {
             RequestKind::Metadata(request) => {
-                let image = &self.topics.cluster_image;
-                let (context, topics) = (context(&header, image), image.topics());
-                let brokers = [(NODE_ID, "127.0.0.1", self.port)];
-                let leader = |_: TopicView<'_>, _| Some((NODE_ID, 0));
-                dispatch::metadata(&request, &context, "faulty", &brokers, topics, leader).0.into()
+                metadata(&request, &header, &self.topics.cluster_image, self.port)
             }
             RequestKind::InitProducerId(_) => {
                 self.last_producer_id += 1;

@@ -1,4 +1,4 @@
-//! The topics, and what the two kinds of host have in common.
+//! The topics, and what the hosts without transactions have in common.
 
 use crate::storage::Storage;
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage};
@@ -105,6 +105,10 @@ impl<P> Topics<P> {
 
     pub(crate) fn partition(&mut self, name: &str, index: i32) -> Option<&mut P> {
         self.partitions(name).get_mut(usize::try_from(index).ok()?)
+    }
+
+    pub(crate) fn all_partitions(&mut self) -> impl Iterator<Item = &mut P> {
+        self.created.values_mut().flat_map(|it| &mut it.partitions)
     }
 
     /// The name that a request has for a topic, or that its id has had.

@@ -1,0 +1,148 @@
+"""Transactions on a host of `ProducerQueue`, whose coordinator is not wired by the `broker` layer."""
+
+from collections import Counter
+from collections.abc import Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+from client import Batch, Failed, Record
+from diskless import wait
+from kinds import CONFLUENT, FRANZ_GO, JAVA, Kind
+from launcher import Launcher
+from linked import Host
+from process import Died
+from report import Report
+from scenarios import MAX_POLLS
+
+PREFIX = "queued-transactions-"
+# The highest version of transactions that each client has.
+VERSIONS = {JAVA: 2, FRANZ_GO: 2, CONFLUENT: 1}
+# A transaction has about five batches for each partition.
+PARTITIONS, RECORDS, PADDING = 2, 30, "x" * 1000
+# `../host/transactions/partition.rs` describes them.
+WRITE_FAULTS = "refused", "landed", "vanished", "moved", "truncated", "restart-before", "restart-after"
+# The words of the host's command `fail`: before a transaction's first batch, and before its end.
+AT_START = (*(f"batch {it}" for it in WRITE_FAULTS), "verification", "coordinator")
+AT_END = (*(f"marker {it}" for it in WRITE_FAULTS), "coordinator")
+
+
+class Trial:
+    """One client's producer and its consumer. The topic and the transactional id have the client's name."""
+
+    def __init__(self, host: Host, launcher: Launcher, kind: Kind) -> None:
+        self.host, self.kind, self.client = host, kind, launcher(kind)
+        self.topic = kind.name
+        # The numbers of the records whose commit has succeeded.
+        self.committed: list[int] = []
+        self._consumed: list[Record] = []
+        self._sent = self._faults = 0
+
+    def counts(self) -> Counter[str]:
+        pairs = (it.split("=") for it in self.host.do("counts", self.topic).split())
+        return Counter({name: int(number) for name, number in pairs})
+
+    def read_from_start(self) -> None:
+        self._consumed = []
+        self.client.do("committed")
+        self.client.do("assign", f"{self.topic}:{PARTITIONS}")
+
+    def difference(self) -> str:
+        """Reads on to the end. Returns how all that was read differs from the committed records."""
+        if (missing := len(self.committed) - len(self._consumed)) > 0:
+            self._consumed += self.client.do("poll", MAX_POLLS, missing)
+        self._consumed += self.client.do("poll", 40, 0)
+        for partition in range(PARTITIONS):
+            got = [int(it.value.removeprefix(f"{PADDING}-")) for it in self._consumed if it.partition == partition]
+            wanted = [it for it in self.committed if it % PARTITIONS == partition]
+            if got != wanted:
+                lost, others = sorted(set(wanted) - set(got)), sorted((Counter(got) - Counter(wanted)).elements())
+                return f"partition {partition} lacks {lost}, has {others} too many, or has another order"
+        return ""
+
+    def run(self) -> None:
+        self.host.do("create", self.topic, PARTITIONS)
+        self.read_from_start()
+        self.client.do("open", self.topic)
+        for end in ("commit", "abort"):
+            for fault in AT_START:
+                self._end(end, self._with_fault(fault, self._begin))
+            for fault in AT_END:
+                self._with_fault(fault, partial(self._end, end, self._begin()))
+        # The marker races the batches. These clients keep the errors of aborted records until `open`.
+        self._send()
+        self.client.do("abort")
+        self.client.do("open", self.topic)
+        # A successor ends the transaction, unless the client does that when it is closed.
+        self._begin()
+        self.client.do("open", self.topic)
+        self._end("commit", self._begin())
+
+    def _with_fault(self, fault: str, step: Callable[[], Batch]) -> Batch:
+        self.host.do("fail", self.topic, fault)
+        self._faults += 1
+        batch = step()
+        wait(f"{self.topic} has met the fault {fault}", lambda: self.counts()["faults"] == self._faults)
+        return batch
+
+    def _send(self) -> Batch:
+        batch = Batch(self.topic, PARTITIONS, self._sent, RECORDS, PADDING)
+        self._sent += RECORDS
+        self.client.do("begin")
+        self.client.do("send", *batch)
+        return batch
+
+    def _begin(self) -> Batch:
+        batch = self._send()
+        self.client.do("flush")
+        # The consumer must not get this transaction's records yet, which shows if it is aborted.
+        self._consumed += self.client.do("poll", 10, 0)
+        return batch
+
+    def _end(self, end: str, batch: Batch) -> Batch:
+        self.client.do(end)
+        if end == "commit":
+            self.committed += range(batch.start, batch.start + batch.count)
+        return batch
+
+
+def _judge(report: Report, trial: Trial, level: int) -> None:
+    name, counts, version = trial.kind.name, trial.counts(), min(level, VERSIONS[trial.kind])
+    asked, other = ("additions", "verifications") if version == 2 else ("verifications", "additions")
+    what = f"{name}: has version {version}, with {counts[asked]} {asked}"
+    report.check(what, counts[asked] > 0 and counts[other] == 0, counts)
+    reached = {it: counts[it] for it in ("faults", "shared-writes", "waits-for-room", "checkpoints")}
+    what = ", ".join(f"{count} {it}" for it, count in reached.items())
+    report.check(f"{name}: {what}", all(reached.values()), counts)
+    found = trial.difference()
+    report.check(f"{name}: has read the {len(trial.committed)} committed records meanwhile", not found, found)
+
+
+def through_faults(report: Report, host: Host, launcher: Launcher, kinds: list[Kind], level: int) -> None:
+    trials = [Trial(host, launcher, kind) for kind in kinds]
+    with ThreadPoolExecutor(len(trials)) as threads:
+        runs = [(trial, threads.submit(trial.run)) for trial in trials]
+    for trial, run in runs:
+        try:
+            run.result()
+            _judge(report, trial, level)
+        except (Died, Failed) as error:
+            report.fail(f"{trial.kind.name}: ends each transaction", error)
+            trials.remove(trial)
+    host.do("restart")
+    for trial in trials:
+        trial.read_from_start()
+        found = trial.difference()
+        report.check(f"{trial.kind.name}: reads them again after a restart", not found, found)
+        trial.client.quit()
+
+
+def run_scenarios(run_scenario: Callable[..., None], installed: Collection[Kind]) -> None:
+    """Java, franz-go and confluent-kafka commit and abort on `tests/clients/host`, at each level of
+    `transaction.version`. It has a `ProducerQueue` for each partition, and a `TransactionCoordinator` on another
+    thread. The write of a batch or a marker is refused, has an unknown outcome, or is followed by a new leader epoch or
+    a truncation. A verification is lost. The coordinator or the whole broker restarts, within its process. No client
+    reports an error, and its `read_committed` consumer gets each committed record once and in order, and no other.
+    """
+    if kinds := [kind for kind in VERSIONS if kind in installed]:
+        for level in (1, 2):
+            run_scenario(f"{PREFIX}{level}", through_faults, kinds, level, flags=[f"transactions-{level}"], start=Host)
