@@ -21,7 +21,7 @@ use crate::error_code::ErrorCode;
 /// | `CLUSTER_AUTHORIZATION_FAILED` | `INVALID_TXN_STATE` | same as `Produce` |
 ///
 /// From `Produce` 12 on, Kafka's leader retries `CONCURRENT_TRANSACTIONS` every 20 ms, for 100 ms,
-/// before it returns that error. This only saves the client its own, longer backoff.
+/// before it returns that error. Without that, franz-go can wait five seconds for each transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[doc(alias = "TransactionSupportedOperation")]
 #[non_exhaustive]
@@ -35,6 +35,15 @@ pub enum TransactionSupport {
 }
 
 impl TransactionSupport {
+    /// Kafka's `add.partitions.to.txn.retry.backoff.ms`.
+    pub(crate) const RETRY_BACKOFF_MS: u32 = 20;
+
+    /// The number of backoffs within Kafka's `add.partitions.to.txn.retry.backoff.max.ms`.
+    ///
+    /// Deviation: Kafka retries for 100 ms, including the time that the attempts take, and does not
+    /// retry for `TxnOffsetCommit`.
+    pub(crate) const MAX_RETRIES: u8 = 5;
+
     /// The support level of a `Produce` request at this version.
     pub const fn of_produce(version: i16) -> Self {
         match version {

@@ -245,15 +245,21 @@ impl<T> ProducerQueue<T> {
     /// Reports the coordinator's response to a [`Verify`](ProducerEvent::Verify), with its own error
     /// code, or `NETWORK_EXCEPTION` if there was none. O(log verifications).
     ///
-    /// A late response is ignored. After a load or a change of the leader, the queue asks again.
+    /// A late response is ignored. After a load or a change of the leader, the queue asks again. So it
+    /// does after `CONCURRENT_TRANSACTIONS` in version 2 of transactions: up to five times, each after 20 ms.
     #[allow(clippy::needless_pass_by_value, reason = "a request has one response")]
     pub fn finish_verification(
         &mut self,
         request: VerificationRequest,
         outcome: Result<(), ErrorCode>,
+        now: Monotonic,
     ) {
+        // The previous transaction's markers are usually still being written, and a client's own retry
+        // can take seconds.
+        let is_early = !request.is_verify_only && outcome == Err(ErrorCode::ConcurrentTransactions);
         if let Some(requests) = &mut self.requests
             && requests.stopped.awaits(&request)
+            && !(is_early && requests.stopped.back_off(request.producer_id, now))
         {
             requests.end_verification(request.producer_id, outcome, &mut self.partition.states);
         }

@@ -218,7 +218,8 @@ impl<T> Requests<T> {
         }
     }
 
-    /// Ends the verification that a producer waits for.
+    /// Ends the verification that a producer waits for. After a backoff it has no guard, so the next write
+    /// asks again.
     pub(super) fn end_verification(
         &mut self,
         producer_id: i64,
@@ -234,6 +235,7 @@ impl<T> Requests<T> {
             let code = if code == ErrorCode::None { ErrorCode::UnknownServerError } else { code };
             info!(producer_id, %code, "a transaction is not verified");
             states.fail_verification(producer_id, guard, code);
+            line.retries = 0;
             self.outbox.reject(batch.requester, batch.support.produce_error(code));
         }
         self.stopped.push_ready(line);

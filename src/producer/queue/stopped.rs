@@ -7,6 +7,7 @@ use alloc::sync::Arc;
 use super::events::VerificationRequest;
 use super::requests::Batch;
 use crate::heap;
+use crate::producer::transaction_support::TransactionSupport;
 use crate::producer::verification::Guard;
 use crate::slab::existing;
 use crate::time::Monotonic;
@@ -16,15 +17,17 @@ use crate::time::Monotonic;
 pub(super) struct Line<T> {
     pub(super) producer_id: i64,
     pub(super) batches: VecDeque<Batch<T>>,
-    /// That of the first batch. It counts only once the coordinator has agreed.
+    /// That of the first batch. It counts only once the coordinator has agreed. `None` during a backoff.
     pub(super) guard: Option<Guard>,
-    /// The ticket and the deadline of the open request to the coordinator.
+    /// How many backoffs the first batch has had.
+    pub(super) retries: u8,
+    /// The ticket of the latest request to the coordinator, and its deadline or the end of its backoff.
     request: Option<(Arc<()>, Monotonic)>,
 }
 
 impl<T> Line<T> {
     pub(super) const fn new(producer_id: i64) -> Self {
-        Self { producer_id, batches: VecDeque::new(), guard: None, request: None }
+        Self { producer_id, batches: VecDeque::new(), guard: None, retries: 0, request: None }
     }
 }
 
@@ -118,6 +121,23 @@ impl<T> StoppedProducers<T> {
         open.is_some_and(|(ticket, _)| Arc::ptr_eq(ticket, &request.ticket))
     }
 
+    /// Makes a producer whose request has had its response ask again, after a backoff. Returns false if its
+    /// batch has no retry or no time left.
+    pub(super) fn back_off(&mut self, producer_id: i64, now: Monotonic) -> bool {
+        let end = now.saturating_add(TransactionSupport::RETRY_BACKOFF_MS.into());
+        if let Some(line) = self.lines.get_mut(&producer_id)
+            && let Some((_, deadline)) = &mut line.request
+            && line.retries < TransactionSupport::MAX_RETRIES
+            && end < *deadline
+        {
+            self.deadlines.remove(&(*deadline, producer_id));
+            self.deadlines.insert((end, producer_id));
+            (*deadline, line.guard, line.retries) = (end, None, line.retries + 1);
+            return true;
+        }
+        false
+    }
+
     pub(super) fn take_verifying(&mut self, producer_id: i64) -> Option<Line<T>> {
         let (_, deadline) = self.lines.get_mut(&producer_id)?.request.take()?;
         self.deadlines.remove(&(deadline, producer_id));
@@ -128,7 +148,7 @@ impl<T> StoppedProducers<T> {
         self.deadlines.first().map(|it| it.0)
     }
 
-    /// A producer whose coordinator has not responded in time.
+    /// A producer whose coordinator has not responded in time, or whose backoff has ended.
     pub(super) fn next_due(&self, now: Monotonic) -> Option<i64> {
         self.deadlines.first().filter(|it| it.0 <= now).map(|it| it.1)
     }

@@ -99,7 +99,7 @@ impl<T> Requests<T> {
                 self.stop(line, batch, stop);
                 return has_room;
             }
-            line.guard = None;
+            (line.guard, line.retries) = (None, 0);
         }
         true
     }

@@ -245,7 +245,7 @@ impl Broker {
     /// Responds to the oldest request to the coordinator.
     fn verify(&mut self, outcome: Result<(), ErrorCode>) {
         let request = self.partition.host.verifications.pop_front().unwrap();
-        self.queue().finish_verification(request, outcome);
+        self.partition.queue.finish_verification(request, outcome, Monotonic::from_millis(self.ms));
         self.drive();
     }
 

@@ -243,7 +243,8 @@ impl World {
 
     fn deliver_verdict(&mut self) {
         if let Some((request, verdict)) = self.verdicts.pop_front() {
-            self.broker.queue().finish_verification(request, verdict);
+            let now = kafka_coordination::Monotonic::from_millis(self.broker.ms);
+            self.broker.queue().finish_verification(request, verdict, now);
             self.broker.drive();
         }
     }

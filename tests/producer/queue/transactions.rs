@@ -1,7 +1,9 @@
 //! Verifications, markers, the last stable offset and aborted transactions.
 
-use super::{Broker, Disk, HELD, TIMED_OUT, encode, header, marker, transactional};
-use kafka_coordination::ErrorCode::{self, InvalidProducerEpoch, InvalidTxnState};
+use super::{Broker, Disk, HELD, TIMED_OUT, TIMEOUT_MS, encode, header, marker, transactional};
+use kafka_coordination::ErrorCode::{
+    self, ConcurrentTransactions, InvalidProducerEpoch, InvalidTxnState,
+};
 use kafka_coordination::WriteOutcome::{NotStored, Stored, Unknown};
 use kafka_coordination::producer::MarkerKind::{Abort, Commit};
 use kafka_coordination::producer::{
@@ -66,6 +68,46 @@ fn no_batch_overtakes_one_that_the_coordinator_has_not_verified() {
         (0..2).for_each(|it| broker.send(0, transactional(7, 0, it)));
         assert_eq!(broker.commit_verified(), [Ok(0), Ok(1)]);
     }
+}
+
+#[test]
+fn each_batch_asks_five_more_times_while_the_previous_transaction_ends() {
+    let mut broker = Broker::new();
+    let back_off_five_times = |broker: &mut Broker| {
+        for _ in 0..5 {
+            broker.verify(Err(ConcurrentTransactions));
+            broker.wait(19);
+            assert!(broker.commit().is_empty() && broker.partition.host.verifications.is_empty());
+            broker.wait(1);
+        }
+    };
+    // The second is the retry of a client that has given its connection up.
+    (0..2).for_each(|connection| broker.send(connection, transactional(7, 0, 0)));
+    back_off_five_times(&mut broker);
+    broker.verify(Err(ConcurrentTransactions));
+    assert_eq!(broker.commit(), [Err(ConcurrentTransactions)]);
+    back_off_five_times(&mut broker);
+    assert_eq!(broker.commit_verified(), [Ok(0)]);
+}
+
+#[test]
+fn a_concurrent_transaction_gets_no_backoff_in_version_1_or_beyond_the_deadline() {
+    for (version, ms, code) in [(V1, 0, HELD), (V2, TIMEOUT_MS - 20, ConcurrentTransactions)] {
+        let mut broker = Broker { version, ..Broker::new() };
+        broker.send(0, transactional(7, 0, 0));
+        broker.wait(ms);
+        broker.verify(Err(ConcurrentTransactions));
+        assert_eq!(broker.commit(), [Err(code)]);
+    }
+}
+
+#[test]
+fn a_batch_in_its_backoff_ends_with_the_leadership() {
+    let mut broker = Broker::new();
+    broker.send(0, transactional(7, 0, 0));
+    broker.verify(Err(ConcurrentTransactions));
+    broker.lead(None);
+    assert_eq!(broker.commit(), [Err(ErrorCode::NotLeaderOrFollower)]);
 }
 
 #[test]

@@ -144,7 +144,7 @@ impl Server {
         let partition = self.topics.partition(&key.topic, key.partition).unwrap();
         match output {
             Output::Verified(_, request, outcome) => {
-                partition.finish_verification(request, outcome)
+                partition.finish_verification(request, outcome, self.clock.monotonic())
             }
             Output::Marker(_, mark, marker) => {
                 partition.submit_marker(mark, marker, self.clock.monotonic());

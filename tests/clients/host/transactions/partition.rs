@@ -187,12 +187,13 @@ impl Partition {
         &mut self,
         request: VerificationRequest,
         mut outcome: Result<(), ErrorCode>,
+        now: Monotonic,
     ) {
         if self.trap.take_if(|it| *it == Trap::Verification).is_some() {
             self.count("faults");
             outcome = Err(ErrorCode::NetworkException);
         }
-        self.queue.finish_verification(request, outcome);
+        self.queue.finish_verification(request, outcome, now);
         self.advance();
     }
 
