@@ -233,7 +233,7 @@ impl Log {
         // Each put is durable, so the whole log is committed.
         self.queue.set_high_watermark(self.end);
         if self.objects.len() % CHECKPOINT_INTERVAL == 1
-            && let Some((_, checkpoint)) = self.queue.checkpoint()
+            && let Some((_, checkpoint)) = self.queue.checkpoint(0)
             && let Err(error) = store.put(&self.checkpoint_name(), &checkpoint)
         {
             // The batches are stored. A load only reads more, from the previous checkpoint on.

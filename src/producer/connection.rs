@@ -51,8 +51,8 @@ impl ProducerConnection {
     /// Checks the records of one partition of a `Produce` request: they are one batch, with the
     /// right checksum, as a client may send it. O(bytes).
     ///
-    /// An uncompressed batch must have as many records as it claims, or they would share offsets with the
-    /// next batch. Compressed records are not read, so check their count yourself if you have the codecs.
+    /// An uncompressed batch must have as many records as it claims, and within its offsets, or they would
+    /// share offsets with the next batch. Compressed records are not read, so check their count yourself if you have the codecs.
     ///
     /// Call it in the order of arrival and before anything else can fail, even before you look for the
     /// partition. It needs no lock. `bytes` can be a `Vec<u8>`, or a `Bytes` of the crate `bytes`.
@@ -137,7 +137,13 @@ fn read_client_header(bytes: &[u8]) -> Result<BatchHeader, RecordBatchError> {
     records.check_checksum()?;
     records.check_from_client()?;
     if records.header().compression == Compression::None {
-        records.records()?.try_for_each(|record| record.map(drop))?;
+        let count = records.header().count;
+        for record in records.records()? {
+            let offset_delta = record?.offset_delta;
+            if !(0..count).contains(&offset_delta) {
+                return Err(RecordBatchError::ClientOffsetDelta { count, offset_delta });
+            }
+        }
     }
     Ok(*records.header())
 }

@@ -255,6 +255,17 @@ fn an_uncompressed_batch_with_a_false_count_is_refused_and_not_overtaken() {
     }
 }
 
+#[test]
+fn a_record_with_an_offset_of_another_batch_is_refused() {
+    let mut bytes = bytes(1, 0, 0);
+    // The record's offset delta, as a varint, and the checksum.
+    bytes[64] = 2;
+    let checksum = crc32c::crc32c(&bytes[21..]);
+    bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
+    let rejection = ProducerConnection::new().check("orders", 0, bytes).err();
+    assert_eq!(rejection, Some(Respond(ErrorCode::InvalidRecord)));
+}
+
 /// The damaged retry leaves no note of its own, so by the earlier one the next batch would be a retry.
 #[test]
 fn a_retry_with_a_damaged_producer_id_closes_the_connection_at_the_next_batch_of_a_producer() {

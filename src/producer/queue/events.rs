@@ -37,12 +37,13 @@ pub enum ProducerEvent<T> {
     /// batches wait for it.
     Verify(VerificationRequest),
     /// Add this to the transaction index, unless that has it already, before you serve the next fetch.
-    /// If that fails, load the partition, which reports it again.
+    /// If that fails, call [`begin_load`](super::ProducerQueue::begin_load) at once, also during a write. The
+    /// load reports it again.
     Aborted(AbortedTransaction),
     /// The queue has room again. Submit the batches that it has returned, and read their connections.
     Room,
     /// The high watermark has reached a [checkpoint](super::ProducerQueue::checkpoint) that was kept
-    /// back. Ask for it now if a deletion waits for it.
+    /// back, and for which a deletion waits. Ask for it again.
     CheckpointReady,
 }
 

@@ -89,6 +89,7 @@ const DEFAULT_MAX_BYTES: usize = 16 << 20;
 /// | A write is reported as `Stored` before its sync. | A power failure loses acknowledged records. |
 /// | A write is reported as `NotStored`, and a replica has got it. | Its retry is stored twice. |
 /// | The log is truncated, and no load follows before it has grown back to its former end. | Records that are gone are acknowledged. |
+/// | In version 1 of transactions, a marker is submitted after its coordinator has had the response to another copy. | It ends the producer's next transaction, as in Kafka. |
 /// | A connection submits a later batch before one that the full queue has returned. | The records of a producer without idempotence change their order. |
 /// | A fetch is served between an [`Aborted`](ProducerEvent::Aborted) event and its entry in the index. | `read_committed` consumers get aborted records. |
 #[derive(Debug)]
@@ -129,6 +130,12 @@ impl<T> ProducerQueue<T> {
         self.partition.needs_load()
     }
 
+    /// Whether the queue knows its log. It does not from the start of a load until its end.
+    #[must_use]
+    pub fn is_loaded(&self) -> bool {
+        self.partition.is_loaded()
+    }
+
     /// As [`PartitionProducers::begin_load`], whose rules for the log apply. Call it also after a
     /// truncation. Batches wait until the load is finished or dropped, so the host can read without the
     /// lock. After a load that has failed, they get `KAFKA_STORAGE_ERROR`. A batch that is stored and not
@@ -137,21 +144,26 @@ impl<T> ProducerQueue<T> {
     /// Report the high watermark first. Each transaction that ends above it takes memory during the load.
     ///
     /// # Errors
-    /// [`Busy`](PartitionProducersError::Busy) during a write.
+    /// [`Busy`](PartitionProducersError::Busy) during a write. That write then counts as unknown, so the
+    /// queue needs a load once it is finished.
     pub fn begin_load(
         &mut self,
         start_offset: i64,
         now: Timestamp,
     ) -> Result<ProducerReplay, PartitionProducersError> {
         let has_failed = self.has_begun_load && self.needs_load();
-        let replay = self.partition.begin_load(start_offset, now)?;
-        self.has_begun_load = true;
+        let replay = self.partition.begin_load(start_offset, now);
+        if replay.is_err() {
+            // The log may be cut already, or the transaction index may lack an entry.
+            self.partition.unload_after_write();
+        }
+        self.has_begun_load = replay.is_ok();
         self.check_loaded();
         // Otherwise a host that tries again at once would let them wait for as long as its disk fails.
         if has_failed && let Some(requests) = &mut self.requests {
             requests.reject_undecided(STORAGE_ERROR);
         }
-        Ok(replay.with_transactions(self.high_watermark))
+        Ok(replay?.with_transactions(self.high_watermark))
     }
 
     /// As [`PartitionProducers::finish_load`]. Each aborted transaction that the load has replayed
@@ -176,9 +188,9 @@ impl<T> ProducerQueue<T> {
 
     /// Makes this replica the leader in an epoch, or a follower (`None`). O(batches) for a change.
     ///
-    /// After a change, a batch that is stored and not committed gets `REQUEST_TIMED_OUT`, since the next
-    /// leader may have it or not. On a follower, [`next_write`](Self::next_write) gives all others
-    /// `NOT_LEADER_OR_FOLLOWER`. So resign before you drop the queue of a partition.
+    /// On a follower, a batch that is written and not committed gets `REQUEST_TIMED_OUT`, since the next
+    /// leader may have it or not. [`next_write`](Self::next_write) gives all others
+    /// `NOT_LEADER_OR_FOLLOWER`, also during a write. So resign before you drop the queue of a partition.
     pub fn set_leadership(&mut self, leader_epoch: Option<i32>) {
         if leader_epoch == self.is_leader.then_some(self.partition.leader_epoch) {
             return;
@@ -188,7 +200,10 @@ impl<T> ProducerQueue<T> {
         // Another leader may have written the marker of a transaction that was verified here.
         self.partition.states.clear_verifications();
         if let Some(requests) = &mut self.requests {
-            requests.end_epoch();
+            requests.stopped.forget_verifications();
+            if !self.is_leader {
+                requests.reject_uncommitted();
+            }
         }
     }
 
@@ -279,7 +294,7 @@ impl<T> ProducerQueue<T> {
         now: Timestamp,
     ) -> Option<BatchWrite> {
         self.check_loaded();
-        self.requests.as_ref().filter(|it| it.writing.is_empty() && it.has_undecided())?;
+        self.requests.as_ref().filter(|it| it.has_undecided())?;
         let code = if !self.is_leader {
             ErrorCode::NotLeaderOrFollower
         } else if self.partition.is_permit_out() {
@@ -301,13 +316,18 @@ impl<T> ProducerQueue<T> {
     /// As [`PartitionProducers::begin_replica_write`].
     ///
     /// # Errors
-    /// Those of [`PartitionProducers::begin_replica_write`].
+    /// Those of [`PartitionProducers::begin_replica_write`], or
+    /// [`NotFollower`](PartitionProducersError::NotFollower).
     pub fn begin_replica_write(
         &mut self,
         batches: impl Into<Bytes>,
         end_offset: i64,
         now: Timestamp,
     ) -> Result<BatchWrite, PartitionProducersError> {
+        // A late response of the former leader would put its batches between those of this one.
+        if self.is_leader {
+            return Err(PartitionProducersError::NotFollower);
+        }
         let write = self.partition.begin_replica_write(batches, end_offset, now);
         self.check_loaded();
         write
@@ -317,6 +337,8 @@ impl<T> ProducerQueue<T> {
     /// durable on this broker, so their replication overlaps the next write. If only some may be stored,
     /// report [`Unknown`](WriteOutcome::Unknown), after which the queue needs a load. O(batches).
     pub fn finish_write(&mut self, write: BatchWrite, outcome: WriteOutcome, now: Timestamp) {
+        // After a call of `begin_load`, the log may no longer have these batches.
+        let outcome = if self.is_loaded() { outcome } else { WriteOutcome::Unknown };
         let Some(outcome) = self.partition.end_write(write, outcome, now) else { return };
         self.partition.states.confirm_all(|aborted| {
             self.requests.get_or_insert_default().aborted.push_back(aborted);
@@ -380,17 +402,19 @@ impl<T> ProducerQueue<T> {
     /// before you store the bytes. **Retention and compaction must follow
     /// [the rules for checkpoints](super#checkpoints).**
     ///
-    /// If the log ends above the high watermark, the result is an earlier checkpoint or `None`, so you may
-    /// have to delete less than you want. [`CheckpointReady`](ProducerEvent::CheckpointReady) then says when
-    /// to call again.
+    /// If the log ends above the high watermark, the result is an earlier checkpoint or `None`. If that keeps
+    /// you from deleting all below `deletable`, [`CheckpointReady`](ProducerEvent::CheckpointReady) says when
+    /// to call again. Pass 0 if you delete nothing.
     #[must_use = "it has no effect until its bytes are stored"]
-    pub fn checkpoint(&mut self) -> Option<(i64, Vec<u8>)> {
+    pub fn checkpoint(&mut self, deletable: i64) -> Option<(i64, Vec<u8>)> {
         let committed = self.committed()?;
         // A load from that checkpoint would never report the transaction again.
         let unreported = self.requests.as_ref().and_then(|it| it.aborted.front());
         let committed = unreported.map_or(committed, |it| it.last_offset.min(committed));
         let checkpoint = self.partition.checkpoint(committed);
-        self.awaited_checkpoint = self.partition.states.kept_checkpoint.as_ref().map(|it| it.0);
+        let is_short = checkpoint.as_ref().map_or(0, |it| it.0) < deletable;
+        let kept = self.partition.states.kept_checkpoint.as_ref();
+        self.awaited_checkpoint = kept.filter(|_| is_short).map(|it| it.0);
         checkpoint
     }
 
@@ -405,7 +429,8 @@ impl<T> ProducerQueue<T> {
     /// the queue takes a batch of any size.
     ///
     /// A batch counts with its bytes until it is written, and with about 200 until it is committed. It
-    /// keeps the whole buffer of its request in memory, so limit those buffers too.
+    /// keeps the whole buffer of its request in memory, so limit those buffers too. The smallest batches of
+    /// producers that each wait for their coordinator take five times what they count.
     pub fn set_max_bytes(&mut self, max_bytes: usize) {
         self.max_bytes = max_bytes.max(1);
     }
@@ -477,8 +502,8 @@ impl<T> ProducerQueue<T> {
             && mem::take(&mut self.was_loaded)
             && let Some(requests) = &mut self.requests
         {
-            requests.end_epoch();
-            requests.reject_written(UNKNOWN_OUTCOME);
+            requests.stopped.forget_verifications();
+            requests.reject_uncommitted();
             requests.aborted.clear();
         }
     }

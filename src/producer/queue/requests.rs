@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::events::{ProduceOptions, ProducerEvent};
 use super::stopped::StoppedProducers;
-use super::uncommitted::Uncommitted;
+use super::uncommitted::{Held, Uncommitted};
 use crate::aborted_transaction::AbortedTransaction;
 use crate::error_code::ErrorCode;
 use crate::events::{debug, info};
@@ -101,8 +101,6 @@ pub(super) struct Requests<T> {
     /// Their batches have arrived before all that are in `waiting`.
     pub(super) stopped: StoppedProducers<T>,
     pub(super) writing: Vec<Written<T>>,
-    /// Whether the leader epoch of `writing` has ended.
-    pub(super) is_write_outdated: bool,
     uncommitted: Uncommitted<T>,
     pub(super) outbox: Outbox<T>,
     /// Those that the host has not taken yet, in the order of their markers.
@@ -118,7 +116,6 @@ impl<T> Default for Requests<T> {
             waiting: VecDeque::new(),
             stopped: StoppedProducers::new(),
             writing: Vec::new(),
-            is_write_outdated: false,
             uncommitted: Uncommitted::new(),
             outbox: Outbox { events: VecDeque::new(), unwritten_bytes: 0 },
             aborted: VecDeque::new(),
@@ -234,7 +231,9 @@ impl<T> Requests<T> {
             // The code 0 would acknowledge a batch that is not stored.
             let code = if code == ErrorCode::None { ErrorCode::UnknownServerError } else { code };
             info!(producer_id, %code, "a transaction is not verified");
-            states.fail_verification(producer_id, guard, code);
+            // Also before a retry, whose order the connection keeps. Otherwise requests with a timeout of 0
+            // could fill the table of verifications for a day.
+            states.abandon_verification(producer_id, guard);
             line.retries = 0;
             self.outbox.reject(batch.requester, batch.support.produce_error(code));
         }
@@ -246,20 +245,16 @@ impl<T> Requests<T> {
         let Requester { to, deadline, size_bytes, waits_for_commit, .. } = requester;
         self.outbox.unwritten_bytes -= size_bytes;
         if waits_for_commit {
-            return self.uncommitted.insert(Some(to), offsets, receipt, deadline);
+            return self.uncommitted.insert(Held { to: Some(to), offsets, receipt, deadline });
         }
         self.outbox.respond(to, Ok(offsets.clone()));
         // A truncation can still remove the batch, which the next one must not overtake then.
         if receipt.ends_note() {
-            self.uncommitted.insert(None, offsets, receipt, deadline);
+            self.uncommitted.insert(Held { to: None, offsets, receipt, deadline });
         }
     }
 
     pub(super) fn hold_written(&mut self) {
-        // The high watermark of another epoch can pass these offsets after a truncation.
-        if self.is_write_outdated {
-            return self.reject_written(UNKNOWN_OUTCOME);
-        }
         let mut writing = mem::take(&mut self.writing);
         writing.drain(..).for_each(|it| self.hold(it.requester, it.offsets, it.receipt));
         self.writing = writing;
@@ -278,15 +273,15 @@ impl<T> Requests<T> {
         }
     }
 
-    /// Ends what holds for only one leader epoch of one log.
-    pub(super) fn end_epoch(&mut self) {
-        self.is_write_outdated = true;
+    /// Ends the waits of the batches that have offsets. The high watermark of another leader, or of the log
+    /// after a truncation, can pass these offsets without the batches.
+    pub(super) fn reject_uncommitted(&mut self) {
+        self.reject_written(UNKNOWN_OUTCOME);
         while let Some(held) = self.uncommitted.pop_below(i64::MAX) {
             if let Some(to) = held.to {
                 self.outbox.respond(to, Err(UNKNOWN_OUTCOME));
             }
         }
-        self.stopped.forget_verifications();
     }
 
     pub(super) fn next_deadline(&self) -> Option<Monotonic> {

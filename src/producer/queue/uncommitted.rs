@@ -1,7 +1,6 @@
 //! The stored batches that wait for the high watermark, by their offsets and by their deadlines.
 
-use alloc::collections::{BinaryHeap, VecDeque};
-use core::cmp::Reverse;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::ops::Range;
 
 use crate::heap;
@@ -17,81 +16,78 @@ pub(super) struct Held<T> {
     pub(super) to: Option<T>,
     pub(super) offsets: Range<i64>,
     pub(super) receipt: Receipt,
-    number: u64,
-    deadline: Monotonic,
+    pub(super) deadline: Monotonic,
 }
 
-impl<T> Held<T> {
-    const fn key(&self) -> Key {
-        (self.offsets.end, self.number)
-    }
-}
-
+/// Each call takes O(1) for a batch in `ordered`, as nearly all are, and O(log n) for any other.
 #[derive(Debug)]
 pub(super) struct Uncommitted<T> {
-    /// By their keys.
-    batches: VecDeque<Held<T>>,
-    /// Those of committed batches stay until they are the majority, so a commit searches for none.
-    deadlines: BinaryHeap<Reverse<(Monotonic, Key)>>,
+    /// Neither their offsets nor their deadlines fall.
+    ordered: VecDeque<Held<T>>,
+    /// Duplicates, and batches with a shorter timeout.
+    others: BTreeMap<Key, Held<T>>,
+    /// Those of `others`.
+    deadlines: BTreeSet<(Monotonic, Key)>,
     next_number: u64,
 }
 
 impl<T> Uncommitted<T> {
     pub(super) const fn new() -> Self {
-        Self { batches: VecDeque::new(), deadlines: BinaryHeap::new(), next_number: 0 }
+        Self {
+            ordered: VecDeque::new(),
+            others: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            next_number: 0,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.batches.len()
+        self.ordered.len() + self.others.len()
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        heap::array::<Held<T>>(self.batches.capacity())
-            + heap::array::<(Monotonic, Key)>(self.deadlines.capacity())
+        let other = heap::tree_entry::<(Key, Held<T>)>() + heap::tree_entry::<(Monotonic, Key)>();
+        heap::array::<Held<T>>(self.ordered.capacity()) + self.others.len() * other
     }
 
-    /// Amortised O(log n). A duplicate also moves the batches before or behind its original.
-    pub(super) fn insert(
-        &mut self,
-        to: Option<T>,
-        offsets: Range<i64>,
-        receipt: Receipt,
-        deadline: Monotonic,
-    ) {
-        if self.deadlines.len() > 2 * self.batches.len() {
-            self.deadlines.clear();
-            self.deadlines.extend(self.batches.iter().map(|it| Reverse((it.deadline, it.key()))));
+    #[inline]
+    pub(super) fn insert(&mut self, held: Held<T>) {
+        let precedes =
+            |it: &Held<T>| it.offsets.end <= held.offsets.end && it.deadline <= held.deadline;
+        if self.ordered.back().is_none_or(precedes) {
+            return self.ordered.push_back(held);
         }
-        let held = Held { to, offsets, receipt, number: self.next_number, deadline };
-        let key = held.key();
+        let key = (held.offsets.end, self.next_number);
         self.next_number += 1;
-        self.deadlines.push(Reverse((deadline, key)));
-        if self.batches.back().is_none_or(|it| it.key() < key) {
-            self.batches.push_back(held);
-        } else {
-            self.batches.insert(self.batches.partition_point(|it| it.key() < key), held);
-        }
+        self.deadlines.insert((held.deadline, key));
+        self.others.insert(key, held);
     }
 
-    /// Removes the first batch, if all its offsets are below `offset`.
+    /// Removes a batch whose offsets are all below `offset`.
+    #[inline]
     pub(super) fn pop_below(&mut self, offset: i64) -> Option<Held<T>> {
-        self.batches.front().filter(|it| it.offsets.end <= offset)?;
-        self.batches.pop_front()
+        if self.ordered.front().is_some_and(|it| it.offsets.end <= offset) {
+            return self.ordered.pop_front();
+        }
+        let (key, _) = self.others.first_key_value().filter(|it| it.0.0 <= offset)?;
+        self.remove_other(*key)
     }
 
-    /// It is early if its batch is committed already.
     pub(super) fn next_deadline(&self) -> Option<Monotonic> {
-        self.deadlines.peek().filter(|_| !self.batches.is_empty()).map(|it| it.0.0)
+        let other = self.deadlines.first().map(|it| it.0);
+        self.ordered.front().map(|it| it.deadline).into_iter().chain(other).min()
     }
 
     /// Removes a batch whose deadline has come.
     pub(super) fn pop_due(&mut self, now: Monotonic) -> Option<Held<T>> {
-        while self.next_deadline()? <= now {
-            let Reverse((_, key)) = self.deadlines.pop()?;
-            if let Ok(index) = self.batches.binary_search_by_key(&key, Held::key) {
-                return self.batches.remove(index);
-            }
+        if self.ordered.front().is_some_and(|it| it.deadline <= now) {
+            return self.ordered.pop_front();
         }
-        None
+        let &(_, key) = self.deadlines.first().filter(|it| it.0 <= now)?;
+        self.remove_other(key)
+    }
+
+    fn remove_other(&mut self, key: Key) -> Option<Held<T>> {
+        self.others.remove(&key).inspect(|it| _ = self.deadlines.remove(&(it.deadline, key)))
     }
 }

@@ -81,7 +81,6 @@ impl<T> Requests<T> {
         }
         let Group { partition, append, last_batch, size_bytes, .. } = group;
         let write = PendingWrite { append, last_batch: Some(last_batch?), receipt: Receipt::NONE };
-        self.is_write_outdated = false;
         let bytes = self.take_bytes(size_bytes, partition.leader_epoch);
         Some(partition.issue_permit(write, bytes))
     }
@@ -170,9 +169,9 @@ impl<T> Requests<T> {
             Err(error) if group.may_cause(header.producer_id, error) => {
                 return Some((batch, Stop::Write));
             }
-            // Also with a guard: a marker has then ended its verification, and only the coordinator
-            // knows whether that was the marker of this batch's transaction.
-            Err(Rejected::Producer(ProducerAppendError::Unverified { .. })) => {
+            // With a guard, a marker has ended the batch's transaction. If it asked again, the coordinator could
+            // agree for the next one, whose first batch would then count as its duplicate.
+            Err(Rejected::Producer(ProducerAppendError::Unverified { .. })) if guard.is_none() => {
                 match group.start_verification(&batch) {
                     Ok(guard) => return Some((batch, Stop::Verification(guard))),
                     Err(code) => code,

@@ -1,5 +1,4 @@
-use core::error::Error;
-use core::ops::Range;
+use core::{error::Error, ops::Range};
 use kafka_coordination::producer::{
     AbortedTransaction, BatchWrite, PartitionProducersError, ProducerEvent, ProducerQueue,
     ProducerReplay, VerificationRequest,
@@ -8,15 +7,15 @@ use kafka_coordination::{ErrorCode, Monotonic, Timestamp};
 
 /// Your own log and network. One task runs the `start_` jobs in order, and is never cancelled.
 trait Host<T> {
-    /// From the log start offset to the log end offset.
     fn offsets(&self) -> Range<i64>;
     fn high_watermark(&self) -> i64;
     /// Stores and syncs the bytes, and calls the queue's `finish_write`.
     fn start_write(&mut self, write: BatchWrite);
     /// Cuts off a torn tail, and calls `read_log` and `finish_load`. After a failure, it pauses.
     fn start_load(&mut self, replay: ProducerReplay);
-    /// Syncs the transaction index, replaces or deletes the file, and then deletes old batches.
-    fn start_checkpoint(&mut self, bytes: Option<Vec<u8>>, delete_below: i64);
+    /// Syncs the transaction index, replaces or deletes the file, and calls `finish_checkpoint`.
+    fn start_checkpoint(&mut self, checkpoint: Option<(i64, Vec<u8>)>);
+    fn raise_start_offset(&mut self, offset: i64);
     /// Adds an entry to the transaction index, unless that has it already.
     fn add_aborted(&mut self, transaction: AbortedTransaction);
     fn respond(&mut self, to: T, result: Result<Range<i64>, ErrorCode>);
@@ -30,8 +29,8 @@ trait Host<T> {
 struct Partition<T, H> {
     queue: ProducerQueue<T>,
     host: H,
-    /// The offset below which retention still wants to delete.
-    deletion: Option<i64>,
+    /// The offset below which retention may delete.
+    deletable: i64,
 }
 
 impl<T, H: Host<T>> Partition<T, H> {
@@ -39,7 +38,7 @@ impl<T, H: Host<T>> Partition<T, H> {
     fn drive(&mut self, now: Timestamp) {
         self.queue.set_high_watermark(self.host.high_watermark());
         if self.queue.needs_load() {
-            self.begin_load(now).expect("a queue that needs a load has no write");
+            self.begin_load(now);
         }
         if let Some(write) = self.queue.next_write(self.host.offsets().end, 1 << 20, now) {
             self.host.start_write(write);
@@ -50,15 +49,16 @@ impl<T, H: Host<T>> Partition<T, H> {
                 ProducerEvent::Verify(request) => self.host.verify(request),
                 ProducerEvent::Aborted(transaction) => self.host.add_aborted(transaction),
                 ProducerEvent::Room => self.host.resume_connections(),
-                ProducerEvent::CheckpointReady => self.delete_records(),
+                ProducerEvent::CheckpointReady => self.begin_checkpoint(),
             }
         }
         self.host.set_timer(self.queue.next_deadline());
     }
 
-    /// Step 6.
-    fn begin_load(&mut self, now: Timestamp) -> Result<(), PartitionProducersError> {
-        self.queue.begin_load(self.host.offsets().start, now).map(|it| self.host.start_load(it))
+    /// Step 6. During a write, the queue only notes that it needs a load.
+    fn begin_load(&mut self, now: Timestamp) {
+        let Ok(replay) = self.queue.begin_load(self.host.offsets().start, now) else { return };
+        self.host.start_load(replay);
     }
 
     fn finish_load(&mut self, replay: Result<ProducerReplay, Box<dyn Error>>) {
@@ -67,18 +67,21 @@ impl<T, H: Host<T>> Partition<T, H> {
             eprintln!("a partition cannot be loaded: {error}");
             // After any other error, the file may still be the only copy of some producers.
             if let Some(PartitionProducersError::Checkpoint(_)) = error.downcast_ref() {
-                self.host.start_checkpoint(None, 0);
+                self.host.start_checkpoint(None);
             }
         }
     }
 
     /// Step 7.
-    fn delete_records(&mut self) {
-        if let Some(offset) = self.deletion
-            && let Some((covered, bytes)) = self.queue.checkpoint()
-        {
-            self.host.start_checkpoint(Some(bytes), offset.min(covered));
-            self.deletion = (covered < offset).then_some(offset);
+    fn begin_checkpoint(&mut self) {
+        let Some(checkpoint) = self.queue.checkpoint(self.deletable) else { return };
+        self.host.start_checkpoint(Some(checkpoint));
+    }
+
+    fn finish_checkpoint(&mut self, covered: i64) {
+        // A load that has begun meanwhile looks for the batches that the log had then.
+        if self.queue.is_loaded() {
+            self.host.raise_start_offset(self.deletable.min(covered));
         }
     }
 }

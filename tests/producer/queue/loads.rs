@@ -1,6 +1,8 @@
 //! Loads that run without the lock, checkpoints, and the order of evictions after a load.
 
-use super::{Broker, Disk, HELD, HOUR_MS, STORAGE_ERROR, TIMED_OUT, encode, header, transactional};
+use super::{
+    Broker, Disk, HELD, HOUR_MS, Job, STORAGE_ERROR, TIMED_OUT, encode, header, transactional,
+};
 use crate::events::warnings;
 use crate::host::{TODAY, YEARS_AGO};
 use kafka_coordination::WriteOutcome::{NotStored, Stored};
@@ -108,7 +110,35 @@ fn a_deletion_goes_on_under_a_load_whose_end_is_never_committed() {
             assert_eq!(broker.disk().start, 0);
         }
     }
-    assert_eq!((broker.disk().start, broker.partition.deletion), (3, None));
+    assert_eq!(broker.disk().start, 3);
+    assert!(broker.partition.host.jobs.is_empty(), "no further checkpoint is due");
+}
+
+#[test]
+fn a_deletion_does_not_pass_a_load_that_has_begun_since_its_checkpoint() {
+    let mut broker = Broker::leading(with_checkpoint());
+    broker.delete_below(6);
+    broker.truncate(6);
+    assert_five_duplicates(&mut broker);
+    assert_eq!((broker.disk().start, broker.disk().checkpoint.is_some()), (0, true));
+}
+
+/// The marker has reached the disk, and is cut off before its write is reported.
+#[test]
+fn a_load_that_is_asked_for_during_a_write_follows_that_write() {
+    let mut broker = Broker::leading(with_checkpoint());
+    broker.send_marker(7, 1, MarkerKind::Abort);
+    let Some(Job::Write(write)) = broker.partition.host.jobs.pop_front() else {
+        panic!("no write")
+    };
+    broker.send(0, header(8, 0, 1));
+    broker.truncate(6);
+    assert_eq!(broker.responses(), [Err(TIMED_OUT)]);
+    assert_eq!(broker.last_stable_offset(), Err(PartitionProducersError::NotLoaded));
+    broker.queue().finish_write(write, Stored, TODAY);
+    broker.drive();
+    assert_eq!((broker.commit(), broker.last_stable_offset()), (vec![Ok(6)], Ok(0)));
+    assert!(broker.disk().aborted.is_empty());
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn the_stats_count_all_memory() {
         |it| {
             (0..1_000).for_each(|id| it.send(0, header(id, 0, 0)));
             it.work();
-            assert_eq!(it.queue().checkpoint(), None, "it is kept back");
+            assert_eq!(it.queue().checkpoint(0), None, "it is kept back");
         },
         |it| {
             (0..1_000).for_each(|id| it.send(0, header(id, 0, 0)));

@@ -76,7 +76,7 @@ impl Disk {
 enum Job {
     Write(BatchWrite),
     Load(ProducerReplay),
-    Checkpoint(Option<Vec<u8>>, i64),
+    Checkpoint(Option<(i64, Vec<u8>)>),
 }
 
 #[derive(Default)]
@@ -106,8 +106,12 @@ impl Host<Tag> for Machine {
         self.jobs.push_back(Job::Load(replay));
     }
 
-    fn start_checkpoint(&mut self, bytes: Option<Vec<u8>>, delete_below: i64) {
-        self.jobs.push_back(Job::Checkpoint(bytes, delete_below));
+    fn start_checkpoint(&mut self, checkpoint: Option<(i64, Vec<u8>)>) {
+        self.jobs.push_back(Job::Checkpoint(checkpoint));
+    }
+
+    fn raise_start_offset(&mut self, offset: i64) {
+        self.disk.start = self.disk.start.max(offset);
     }
 
     fn add_aborted(&mut self, transaction: AbortedTransaction) {
@@ -163,7 +167,7 @@ impl Broker {
     /// A follower whose load has begun.
     fn open(disk: Disk) -> Self {
         let host = Machine { disk, ..Machine::default() };
-        let partition = Partition { queue: ProducerQueue::new(1), host, deletion: None };
+        let partition = Partition { queue: ProducerQueue::new(1), host, deletable: 0 };
         let (connections, version) = (BTreeMap::new(), TransactionVersion::V2);
         let mut broker = Self { partition, connections, tag: 0, ms: 0, version, acks: -1 };
         broker.drive();
@@ -265,8 +269,10 @@ impl Broker {
                 let replay = read_log(replay, disk.checkpoint.as_deref(), read_from);
                 self.partition.finish_load(replay);
             }
-            Some(Job::Checkpoint(bytes, offset)) if is_stored => {
-                (disk.checkpoint, disk.start) = (bytes, disk.start.max(offset));
+            Some(Job::Checkpoint(checkpoint)) if is_stored => {
+                let covered;
+                (covered, disk.checkpoint) = checkpoint.unzip();
+                self.partition.finish_checkpoint(covered.unwrap_or(0));
             }
             Some(Job::Checkpoint(..)) | None => {}
         }
@@ -299,16 +305,15 @@ impl Broker {
         self.commit()
     }
 
-    /// Cuts the log, which has no write under way, and begins a load.
     fn truncate(&mut self, end: i64) {
         self.disk().truncate(end);
-        self.partition.begin_load(self.now()).unwrap();
+        self.partition.begin_load(self.now());
         self.drive();
     }
 
     fn delete_below(&mut self, offset: i64) {
-        self.partition.deletion = Some(offset);
-        self.partition.delete_records();
+        self.partition.deletable = offset;
+        self.partition.begin_checkpoint();
         self.drive();
     }
 

@@ -10,7 +10,7 @@ use kafka_coordination::WriteOutcome::{NotStored, Stored, Unknown};
 use kafka_coordination::producer::{
     BatchHeader, ClientBatch, MarkerKind, TransactionVersion, VerificationRequest, encode_marker,
 };
-use kafka_coordination::{ErrorCode, SeededRandom};
+use kafka_coordination::{ErrorCode, Monotonic, SeededRandom};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -117,7 +117,8 @@ impl World {
             169..173 => self.broker.wait(self.random.random_range(0..TIMEOUT_MS)),
             173..176 => {
                 let offset = self.random.random_range(0..=self.broker.disk().high_watermark);
-                self.broker.delete_below(if few == 0 { offset } else { 0 });
+                let offsets = [0, offset, self.broker.disk().high_watermark];
+                self.broker.delete_below(offsets[few]);
             }
             176..178 => self.compact(),
             178 => self.crash(few),
@@ -243,7 +244,7 @@ impl World {
 
     fn deliver_verdict(&mut self) {
         if let Some((request, verdict)) = self.verdicts.pop_front() {
-            let now = kafka_coordination::Monotonic::from_millis(self.broker.ms);
+            let now = Monotonic::from_millis(self.broker.ms);
             self.broker.queue().finish_verification(request, verdict, now);
             self.broker.drive();
         }
@@ -331,7 +332,9 @@ impl World {
         self.is_leader = false;
         self.broker.lead(None);
         if cut > 0 {
-            self.broker.work();
+            while self.broker.partition.host.jobs.iter().any(|it| matches!(it, Job::Write(_))) {
+                self.broker.end_job(Stored, 0);
+            }
             let disk = self.broker.disk();
             let end = disk.high_watermark.max(disk.end() - i64::try_from(cut).unwrap());
             if end < disk.end() {

@@ -121,6 +121,15 @@ fn a_rejected_verification_leaves_nothing_behind() {
     assert_eq!(broker.commit_verified(), [Ok(0)]);
 }
 
+/// Their number has a limit, at which no transaction could begin.
+#[test]
+fn a_verification_that_times_out_leaves_nothing_behind() {
+    let mut broker = Broker::new();
+    (0..100).for_each(|it| broker.send(0, transactional(it, 0, 0)));
+    broker.wait(TIMEOUT_MS);
+    assert_eq!((broker.responses().len(), broker.queue().stats().verifications), (100, 0));
+}
+
 #[test]
 fn an_error_with_the_code_of_success_acknowledges_nothing() {
     let mut broker = Broker::new();
@@ -164,7 +173,8 @@ fn a_marker_passes_a_verification_and_voids_it() {
             assert_eq!(broker.commit().last(), Some(&marker));
             // The coordinator had agreed before the abort. It rejects any later request.
             broker.verify(Ok(()));
-            if !broker.partition.host.verifications.is_empty() {
+            // Only a load makes it ask again. Otherwise the coordinator could agree for the next transaction.
+            if outcome == Unknown && version == V1 {
                 broker.verify(Err(InvalidTxnState));
             }
             assert!(broker.commit().iter().all(|it| *it == Err(code)));
@@ -209,8 +219,8 @@ fn an_abort_that_the_host_has_not_taken_stops_consumers_and_checkpoints() {
     let write = queue.begin_replica_write(bytes, 1, now).unwrap();
     queue.finish_write(write, Stored, now);
     queue.set_high_watermark(2);
-    assert_eq!((queue.last_stable_offset(0), queue.checkpoint()), (Ok(0), None));
+    assert_eq!((queue.last_stable_offset(0), queue.checkpoint(0)), (Ok(0), None));
     let Some(ProducerEvent::Aborted(aborted)) = queue.next_event() else { panic!("no event") };
     assert_eq!((aborted.producer_id, aborted.first_offset, aborted.last_offset), (7, 0, 1));
-    assert_eq!((queue.last_stable_offset(0), queue.checkpoint().unwrap().0), (Ok(2), 2));
+    assert_eq!((queue.last_stable_offset(0), queue.checkpoint(0).unwrap().0), (Ok(2), 2));
 }

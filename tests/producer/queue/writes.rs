@@ -4,7 +4,7 @@ use super::{Broker, HELD, HOUR_MS, Job, STORAGE_ERROR, TIMED_OUT, encode, header
 use crate::events::without_host_mistakes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::WriteOutcome::{NotStored, Stored, Unknown};
-use kafka_coordination::producer::ProduceOptions;
+use kafka_coordination::producer::{PartitionProducersError, ProduceOptions};
 
 /// A leader whose disk is busy with a batch of producer 1, so that the next batches share a write.
 fn busy() -> Broker {
@@ -192,8 +192,28 @@ fn a_change_of_the_leader_acknowledges_nothing_that_is_not_committed() {
     broker.end_job(Stored, 0);
     broker.send(0, header(7, 0, 2));
     broker.lead(None);
-    assert_eq!(broker.responses(), [Err(TIMED_OUT)]);
-    assert_eq!(broker.commit(), [Err(TIMED_OUT), Err(ErrorCode::NotLeaderOrFollower)]);
+    let not_leader = Err(ErrorCode::NotLeaderOrFollower);
+    assert_eq!(broker.responses(), [Err(TIMED_OUT), Err(TIMED_OUT), not_leader]);
+    broker.lead(Some(2));
+    broker.send(1, header(8, 0, 0));
+    assert_eq!((broker.commit(), broker.log()), (vec![Ok(2)], vec![(7, 0), (7, 1), (8, 0)]));
+}
+
+#[test]
+fn a_new_epoch_of_the_same_leader_fails_no_batch() {
+    let mut broker = Broker::new();
+    (0..3).for_each(|it| broker.send(0, header(7, 0, it)));
+    broker.end_job(Stored, 0);
+    broker.lead(Some(1));
+    assert_eq!(broker.commit(), [0, 1, 2].map(Ok));
+}
+
+#[test]
+fn a_leader_takes_no_fetched_batch() {
+    let mut broker = Broker::new();
+    let now = broker.now();
+    let write = broker.queue().begin_replica_write(encode(header(7, 0, 0)), 0, now);
+    assert_eq!(write.err(), Some(PartitionProducersError::NotFollower));
 }
 
 #[test]

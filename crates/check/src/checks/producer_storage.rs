@@ -35,7 +35,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "two batches, and after a restart the second again and a third",
         expected: "each to be stored once, and the retry to get the same offset",
         harm: "A client that misses a response in a crash stores its records twice, or fails",
-        repair: "steps 3 and 4",
+        repair: "steps 3 and 5",
         run: |context| retry_after_restart::<3>(context, Duration::ZERO, 1),
     },
     Check {
@@ -44,7 +44,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "five batches, and after a restart all five again and a sixth",
         expected: "each to be stored once, and its retry to get the same offset",
         harm: "A client with several batches in flight in a crash stores them twice, or fails",
-        repair: "steps 3 and 4",
+        repair: "steps 3 and 5",
         run: |context| retry_after_restart::<6>(context, Duration::ZERO, 5),
     },
     Check {
@@ -67,7 +67,7 @@ pub(super) const CHECKS: &[Check] = &[
             let mut log = Log::new(context)?;
             let [a0, a2] = Producer::new(context, 'a')?.batches();
             let [b0, b2] = Producer::new(context, 'b')?.batches();
-            // The failure of the second may replace a state that has the refusal of the first.
+            // The failure of the second must not make the broker forget that of the first.
             let mut writes = fail_writes(&mut log, &[&a0, &b0])?;
             for (Write { connection, produced, .. }, next) in writes.iter_mut().zip([&a2, &b2]) {
                 if !produced.is_acknowledged() {
@@ -88,7 +88,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a producer's second batch while writes fail, its retry, and a third batch",
         expected: "each to be stored once",
         harm: "Records are acknowledged and lost, or are stored twice",
-        repair: "steps 3 and 4: report the outcome, and load whenever `needs_load` says so",
+        repair: "steps 3 and 5: report the outcome, and load whenever `needs_load` says so",
         run: |context| {
             let mut log = Log::new(context)?;
             let batches = Producer::new(context, 'a')?.batches();
@@ -110,7 +110,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a batch while writes fail, its retry if it fails, and a fetch after a restart",
         expected: "that batch",
         harm: "A crash loses acknowledged records",
-        repair: "step 4: report the outcome to `finish_write`, and respond with its result",
+        repair: "step 5: report the outcome to `finish_write`, and respond with its result",
         run: |context| {
             let mut log = Log::new(context)?;
             let (first, second) = (Batch::plain(0), Batch::plain(1));

@@ -51,7 +51,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "five batches, and then all five again",
         expected: "each to be stored once, and its retry to get the same offset",
         harm: "A client that misses a response stores its records twice, or fails",
-        repair: "step 4",
+        repair: "step 5",
         run: |context| {
             let mut log = Log::new(context)?;
             let batches: [Batch; 5] = Producer::new(context, 'a')?.batches();
@@ -66,7 +66,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "each of five batches on two connections at once",
         expected: "each to be stored once",
         harm: "A retry after a timeout is stored beside its original",
-        repair: "step 4: pass each batch to `begin_write`, under the lock of its log",
+        repair: "step 5: pass each batch to `begin_write`, under the lock of its log",
         run: |context| {
             let (mut log, batches) = with_first_batch_retried(context)?;
             for batch in &batches[1..] {
@@ -129,7 +129,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a producer's first batch, and then its third",
         expected: "OUT_OF_ORDER_SEQUENCE_NUMBER (45), or another error after which clients retry",
         harm: "A batch overtakes a lost one, whose records then go missing",
-        repair: "step 4",
+        repair: "step 5",
         run: |context| {
             let [first, _, third] = Producer::new(context, 'a')?.batches();
             require_refusal(context, &[first], &third, &OUT_OF_ORDER)
@@ -141,7 +141,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a batch with the sequence numbers 0 and 1, and then one with 1 and 2",
         expected: "OUT_OF_ORDER_SEQUENCE_NUMBER (45), or another error after which clients retry",
         harm: "Some records of such a batch are stored twice, or lost",
-        repair: "step 4",
+        repair: "step 5",
         run: |context| {
             let producer = Producer::new(context, 'a')?;
             require_refusal(context, &[producer.batch_at(0)], &producer.batch_at(1), &OUT_OF_ORDER)
@@ -153,7 +153,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a batch, one of the producer's next epoch, and then the old epoch's second batch",
         expected: "only the third to fail, with an error of fencing (47, 90) or a retriable one",
         harm: "After an error, a client's records are lost, or are stored twice",
-        repair: "step 4",
+        repair: "step 5",
         run: |context| {
             let old = Producer::new(context, 'a')?;
             let stored = [old.batch_at(0), old.with_next_epoch('b').batch_at(0)];
@@ -167,7 +167,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "batches of two producers in turn, and batches without a producer id",
         expected: "all to be stored in order",
         harm: "Records are lost, or fail",
-        repair: "step 4",
+        repair: "step 5",
         run: |context| {
             let mut log = Log::new(context)?;
             let [a0, a2] = Producer::new(context, 'a')?.batches();
@@ -183,7 +183,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a producer's first batch with the sequence number 7, to a log that has a record",
         expected: "it to be stored, or UNKNOWN_PRODUCER_ID (59) with the log start offset",
         harm: "A producer fails or stalls once the broker has forgotten it",
-        repair: "step 4",
+        repair: "step 5",
         run: |context| {
             let mut log = Log::new(context)?;
             require_unknown_producer(&mut log, &Producer::new(context, 'a')?.batch_at(7))
@@ -195,7 +195,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "batches whose sequence numbers go from 2147483647 to 0, between two and inside one",
         expected: "all to be stored",
         harm: "A producer fails after two billion records for one partition",
-        repair: "step 4",
+        repair: "step 5",
         run: |context| {
             let mut log = Log::new(context)?;
             let (a, b) = (Producer::new(context, 'a')?, Producer::new(context, 'b')?);
@@ -224,7 +224,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a producer's first batch with a wrong checksum, and on that connection the next one",
         expected: "the second batch not to be stored without the first",
         harm: "The first batch is lost, and librdkafka reports it as delivered",
-        repair: "steps 2 and 5",
+        repair: "steps 2 and 4",
         run: |context| {
             let mut log = Log::new(context)?;
             let [mut first, second] = Producer::new(context, 'a')?.batches();
@@ -262,7 +262,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a batch for a partition that its topic does not have",
         expected: "a closed connection or a retriable error, and nothing to be stored",
         harm: "Records go where no consumer reads them, or fail instead of being retried",
-        repair: "step 5: call `refuse_missing`",
+        repair: "step 5: respond with an error of your own",
         run: |context| {
             let mut log = Log::new(context)?;
             let batch = Producer::new(context, 'a')?.batch_at(0);
@@ -278,7 +278,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "a batch for a missing topic, and on that connection the next one once it exists",
         expected: "the second batch not to be stored without the first",
         harm: "The first batch is lost, and librdkafka reports it as delivered",
-        repair: "steps 2 and 5",
+        repair: "steps 2 and 4",
         run: |context| {
             let by_name = Topic::missing(context).partition(0);
             let [first, second] = Producer::new(context, 'a')?.batches();

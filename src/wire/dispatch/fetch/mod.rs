@@ -63,7 +63,8 @@ use sizes::Sizes;
 /// let (time, mut stored) = (Timestamp::from_millis(1_700_000_000_000), BTreeMap::new());
 /// let records = encode_records(BatchHeader::new(time), [(&b"key"[..], None)])?;
 /// let batch = LogValidator::default().validate(&records, 12, time, &mut |_, _| None)?;
-/// # let attempt = kafka_coordination::producer::Attempt::WITHOUT_CONNECTION;
+/// let mut connection = kafka_coordination::producer::ProducerConnection::new();
+/// let attempt = connection.check("orders", 0, records.clone())?.attempt();
 /// log.append(&batch, attempt, None, time, |batch| {
 ///     stored.insert(batch.offsets().end - 1, Bytes::from(batch.parts().concat()));
 ///     Ok(())

@@ -431,7 +431,7 @@ impl ProduceExchange {
         }
         if let Some(write) = self.writes.get_mut(index) {
             write.state = State::Done;
-            // A success comes after the wait for the commit, so it is final.
+            // Idempotent clients ask for `acks=all`, whose success comes after the commit, and so is final.
             if let Some(receipt) = write.receipt.take().filter(|_| code == ErrorCode::None) {
                 receipt.confirm();
             }

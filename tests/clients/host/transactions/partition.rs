@@ -210,7 +210,7 @@ impl Partition {
         self.advance();
         let uncovered = self.storage.batches(self.storage.checkpoint_offset()..i64::MAX).count();
         if uncovered >= CHECKPOINT_INTERVAL
-            && let Some(checkpoint) = self.queue.checkpoint()
+            && let Some(checkpoint) = self.queue.checkpoint(0)
         {
             self.count("checkpoints");
             self.storage.checkpoint = Some(checkpoint);

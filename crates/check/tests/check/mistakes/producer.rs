@@ -375,7 +375,7 @@ fn counts_ids_in_memory() -> Hook {
     })
 }
 
-/// A failed write gets this error, and no call of `refuse`.
+/// A failed write gets this error, and the broker does not learn of its batch.
 fn fails_with(error: ErrorCode) -> Hook {
     Hook::on(move |call, request: ProduceRequest| {
         if call.writes_fail() { Some(response(&request, error)) } else { call.forward(&request) }
