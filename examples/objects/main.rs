@@ -422,7 +422,7 @@ impl Broker {
         // The requests that were read still get their responses.
         let reading = async {
             self.read_requests(reader, sender).await;
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         tokio::select! {
             () = reading => {}
