@@ -2,15 +2,13 @@
 
 from collections import Counter
 from collections.abc import Callable, Collection
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from client import Batch, Failed, Record
+from client import Batch, Record
 from diskless import wait
 from kinds import CONFLUENT, FRANZ_GO, JAVA, Kind
 from launcher import Launcher
 from linked import Host
-from process import Died
 from report import Report
 from scenarios import MAX_POLLS
 
@@ -30,8 +28,7 @@ class Trial:
     """One client's producer and its consumer. The topic and the transactional id have the client's name."""
 
     def __init__(self, host: Host, launcher: Launcher, kind: Kind) -> None:
-        self.host, self.kind, self.client = host, kind, launcher(kind)
-        self.topic = kind.name
+        self.host, self.client, self.topic = host, launcher(kind), kind.name
         # The numbers of the records whose commit has succeeded.
         self.committed: list[int] = []
         self._consumed: list[Record] = []
@@ -105,8 +102,10 @@ class Trial:
         return batch
 
 
-def _judge(report: Report, trial: Trial, level: int) -> None:
-    name, counts, version = trial.kind.name, trial.counts(), min(level, VERSIONS[trial.kind])
+def through_faults(report: Report, host: Host, launcher: Launcher, kind: Kind, level: int) -> None:
+    trial = Trial(host, launcher, kind)
+    trial.run()
+    name, counts, version = kind.name, trial.counts(), min(level, VERSIONS[kind])
     asked, other = ("additions", "verifications") if version == 2 else ("verifications", "additions")
     what = f"{name}: has version {version}, with {counts[asked]} {asked}"
     report.check(what, counts[asked] > 0 and counts[other] == 0, counts)
@@ -115,25 +114,11 @@ def _judge(report: Report, trial: Trial, level: int) -> None:
     report.check(f"{name}: {what}", all(reached.values()), counts)
     found = trial.difference()
     report.check(f"{name}: has read the {len(trial.committed)} committed records meanwhile", not found, found)
-
-
-def through_faults(report: Report, host: Host, launcher: Launcher, kinds: list[Kind], level: int) -> None:
-    trials = [Trial(host, launcher, kind) for kind in kinds]
-    with ThreadPoolExecutor(len(trials)) as threads:
-        runs = [(trial, threads.submit(trial.run)) for trial in trials]
-    for trial, run in runs:
-        try:
-            run.result()
-            _judge(report, trial, level)
-        except (Died, Failed) as error:
-            report.fail(f"{trial.kind.name}: ends each transaction", error)
-            trials.remove(trial)
     host.do("restart")
-    for trial in trials:
-        trial.read_from_start()
-        found = trial.difference()
-        report.check(f"{trial.kind.name}: reads them again after a restart", not found, found)
-        trial.client.quit()
+    trial.read_from_start()
+    found = trial.difference()
+    report.check(f"{name}: reads them again after a restart", not found, found)
+    trial.client.quit()
 
 
 def run_scenarios(run_scenario: Callable[..., None], installed: Collection[Kind]) -> None:
@@ -143,6 +128,8 @@ def run_scenarios(run_scenario: Callable[..., None], installed: Collection[Kind]
     a truncation. A verification is lost. The coordinator or the whole broker restarts, within its process. No client
     reports an error, and its `read_committed` consumer gets each committed record once and in order, and no other.
     """
-    if kinds := [kind for kind in VERSIONS if kind in installed]:
+    # Each client has a host of its own. franz-go gives up `InitProducerId` if a restart hits its new connection.
+    for kind in (it for it in VERSIONS if it in installed):
         for level in (1, 2):
-            run_scenario(f"{PREFIX}{level}", through_faults, kinds, level, flags=[f"transactions-{level}"], start=Host)
+            name, mode = f"{PREFIX}{level}-{kind.name}", f"transactions-{level}"
+            run_scenario(name, through_faults, kind, level, flags=[mode], start=Host)

@@ -86,7 +86,9 @@ pub(crate) fn run(version: TransactionVersion) {
         if last_tick.elapsed() >= TICK {
             last_tick = Instant::now();
             server.tick();
-            outputs.try_iter().for_each(|it| server.deliver(it));
+            for output in outputs.try_iter() {
+                server.deliver(output);
+            }
         }
         let mut connections = std::mem::take(&mut server.connections);
         connections.retain(|_, it| server.serve(it).is_some());
@@ -144,7 +146,7 @@ impl Server {
         let partition = self.topics.partition(&key.topic, key.partition).unwrap();
         match output {
             Output::Verified(_, request, outcome) => {
-                partition.finish_verification(request, outcome, self.clock.monotonic())
+                partition.finish_verification(request, outcome, self.clock.monotonic());
             }
             Output::Marker(_, mark, marker) => {
                 partition.submit_marker(mark, marker, self.clock.monotonic());
