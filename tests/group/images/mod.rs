@@ -4,6 +4,7 @@
 
 mod broker;
 
+use crate::events::without_host_mistakes;
 use crate::seed::{cases, exact_seeds};
 use broker::{Broker, Member, Protocol, TOPICS};
 use kafka_coordination::SeededRandom;
@@ -79,7 +80,7 @@ impl Run {
 fn for_each_run(count: u32, test: impl Fn(Run)) {
     for seed in exact_seeds(cases(count).cases.into()) {
         for &protocol in PROTOCOLS.iter().chain(&[Protocol::Regex]) {
-            test(Run::new(protocol, seed));
+            without_host_mistakes(|| test(Run::new(protocol, seed)));
         }
     }
 }
