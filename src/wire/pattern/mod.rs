@@ -47,6 +47,9 @@ impl Budget {
 ///
 /// Deviation: the Unicode tables are those of `regex-syntax`, which also knows other spellings of a
 /// script's name, such as `\p{Grek}`. RE2J has Unicode 6.0.
+///
+/// Deviation: if two alternatives begin with one letter, and only one of them ignores its case, RE2J
+/// can treat the second like the first. There `A|(?i:a).` misses `ab`, and here it matches.
 pub struct Pattern {
     matcher: Matcher,
     compile_work: usize,
@@ -68,7 +71,8 @@ impl Pattern {
     }
 
     /// Whether the whole text matches. Returns `None` if the answer needs more work than a request
-    /// may cause, which is some tens of milliseconds. The pattern keeps a cache of about 4 MiB at most.
+    /// may cause, which is some tens of milliseconds, apart from one pass over the text. The pattern
+    /// keeps a cache of about 4 MiB at most.
     pub fn matches(&mut self, text: &str) -> Option<bool> {
         self.matches_within(text, &mut { Budget::REQUEST })
     }

@@ -21,3 +21,10 @@ fn patterns_are_valid_and_match_as_in_re2j_apart_from_unicode_tables() {
     });
     assert_eq!(differences.collect::<Vec<_>>(), WITH_OTHER_TABLES);
 }
+
+/// RE2J has the opposite results.
+#[test]
+fn alternatives_with_one_first_letter_keep_their_own_case() {
+    assert_eq!(Pattern::new("A|(?i:a).").unwrap().matches("ab"), Some(true));
+    assert_eq!(Pattern::new("[aA]b|A.").unwrap().matches("ac"), Some(false));
+}
