@@ -11,16 +11,21 @@ use kafka_coordination::wire::stored_groups::{StoredGroups, StoredGroupsOutput a
 use kafka_coordination::{
     Clock, ManualClock, RequestId, SeededRandom, Timestamp, TopicId, WriteOutcome,
 };
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 const TOPICS: usize = 100_000;
 const SAMPLES: usize = 5;
 /// The worst resolutions would take hours, and their later steps are like these.
-const MAX_STEPS: usize = 60;
+const MAX_STEPS: usize = 100;
+/// The pause between two turns of a resolution.
+const PAUSE_MS: i64 = 5;
 
-fn patterns() -> [(&'static str, String); 12] {
+fn patterns() -> [(&'static str, String); 14] {
     let joined = |one: fn(usize) -> String| (0..1_000).map(one).collect::<Vec<_>>().join("|");
+    let loops = ["a?", ".*", "b*", "(|a)", "[ab]*"];
+    let mixed: String = (0..3_000_usize).map(|it| loops[it.pow(3) % 10_007 % 5]).collect();
     [
         ("a prefix", r"tenant-007\..*".into()),
         ("all names", ".*".into()),
@@ -30,6 +35,8 @@ fn patterns() -> [(&'static str, String); 12] {
         ("a million states", ".*a.{20}".into()),
         ("the most loops, a million states", "(?:(?:.*){1000}){21}a.{20}".into()),
         ("the most assertions, a million states", r"(?:(?:.*\B?){1000}){13}a.{20}".into()),
+        ("unpredictable branches, a million states", format!("(?:{mixed}){{3}}.*a.{{20}}")),
+        ("the most case folding", format!("(?i){}", r"\p{Lu}".repeat(140))),
         ("the most classes", format!("(?i){}", r"\W".repeat(30) + &"[k-s]?".repeat(5_400))),
         ("the most Unicode classes", format!("{}.*a.{{20}}", r"\PL*\pL*".repeat(190))),
         ("the largest class", format!("[{}]", r"\pL".repeat(380))),
@@ -75,14 +82,15 @@ fn step(groups: &mut StoredGroups, clock: &ManualClock) {
 
 /// Returns the time of the heartbeat, and that of the longest step of its resolution.
 fn subscribe(image: &ClusterImage, regex: &str) -> (Duration, Duration) {
-    let (clock, random) = (&ManualClock::new(Timestamp::from_millis(0)), SeededRandom::new(1));
+    let (clock, random) = (&mut ManualClock::new(Timestamp::from_millis(0)), SeededRandom::new(1));
     let mut groups =
-        StoredGroups::new(GroupConfig::default(), image.clone(), 13, random, clock).unwrap();
+        StoredGroups::new(GroupConfig::default(), image.clone(), 13, random, &*clock).unwrap();
     step(&mut groups, clock);
     let join = frame(1, 0, consumer_join("g", &[]).with_subscribed_topic_regex(Some(text(regex))));
     let heartbeat =
-        timed(|| groups.request(RequestId(0), join, [127, 0, 0, 1].into(), |_, _| true, clock));
+        timed(|| groups.request(RequestId(0), join, [127, 0, 0, 1].into(), |_, _| true, &*clock));
     let steps = (0..MAX_STEPS).map_while(|_| {
+        clock.advance(PAUSE_MS);
         let is_due = groups.next_deadline().is_some_and(|it| it <= clock.monotonic());
         is_due.then(|| timed(|| step(&mut groups, clock)))
     });
@@ -100,13 +108,13 @@ fn list(id: &str, regex: &str) -> Duration {
 }
 
 pub(crate) fn longest_calls() {
-    if !is_measuring("patterns/") {
-        return;
-    }
-    let image = image();
+    let image = LazyCell::new(image);
     let ids =
         [("ASCII", irregular(0, 32_000, ['a', 'b'])), ("other", irregular(0, 16_000, ['a', 'é']))];
     for (name, regex) in patterns() {
+        if !is_measuring(&format!("patterns/{name}")) {
+            continue;
+        }
         let samples = [(); SAMPLES].map(|()| subscribe(&image, &regex));
         print_median(&format!("patterns/{name}/heartbeat"), samples.iter().map(|it| it.0), 1);
         print_median(&format!("patterns/{name}/longest step"), samples.iter().map(|it| it.1), 1);

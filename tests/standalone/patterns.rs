@@ -115,7 +115,8 @@ fn a_costly_subscription_is_resolved_in_later_polls_with_the_rights_of_its_clien
     host.receive(other, 1, subscribe("cheap", "open.*"));
     while host.poll_once().unwrap() {}
     assert!(host.has_response(other));
-    assert!(host.broker.next_deadline().unwrap() <= host.clock.monotonic(), "work is left");
+    let wait_ms = host.broker.next_deadline().unwrap().millis_since(host.clock.monotonic());
+    assert_eq!(wait_ms, 5, "the resolution pauses");
 
     topics.retain(|it| it.as_bytes()[it.len() - 21] == b'a' && !it.contains("secret"));
     topics.sort();

@@ -257,8 +257,11 @@ fn a_stored_regular_expression_that_does_not_compile_keeps_its_topics() {
     restart_with_stored_regex(&mut host, "orders.*?", "orders.*(");
 
     let other = join_with_regex("p.*").with_member_id("other".into());
-    let (topics, warned) = warnings(|| assignment(&mut host, &other));
-    assert_eq!(topics, [(3, 1)]);
+    host.clock.advance(11_000);
+    let (_, warned) = warnings(|| host.heartbeat(other.clone()));
+    host.clock.advance(5);
+    host.run();
+    assert_eq!(assignment(&mut host, &other), [(3, 1)]);
     assert!(warned.iter().any(|it| it.contains("does not compile")), "{warned:?}");
 
     // After an error, as when its coordinator has moved, a client sends its subscription again.
@@ -283,12 +286,20 @@ fn a_costly_regular_expression_is_resolved_in_later_polls() {
     let mut host = Fixture::new(GroupConfig::default(), image(&topics));
     let request = join_with_regex("(?:.*){1000}1.{20}");
     host.heartbeat(request.clone());
-    let is_due = |host: &Fixture| host.groups.next_deadline().unwrap() <= host.clock.monotonic();
-    assert!(is_due(&host), "work is left");
-    for _ in 0..100 {
-        host.run();
-    }
-    assert!(!is_due(&host));
+    let wait_ms =
+        |host: &Fixture| host.groups.next_deadline().unwrap().millis_since(host.clock.monotonic());
+    // However often the host polls, the next turn waits for the end of the pause.
+    (0..100).for_each(|_| host.run());
+    assert_eq!(wait_ms(&host), 5);
+    host.clock.advance(30_000);
+    let ((), warned) = warnings(|| {
+        for _ in 0..200 {
+            host.run();
+            host.clock.advance(wait_ms(&host).clamp(0, 5));
+        }
+    });
+    assert_eq!(warned.iter().filter(|it| it.contains("costly")).count(), 1, "{warned:?}");
+    assert!(wait_ms(&host) > 5, "no work is left");
     let matching = topics.iter().filter(|it| it.0.bytes().nth_back(20) == Some(b'1'));
     assert_eq!(assignment(&mut host, &request), matching.map(|it| (it.1, 1)).collect::<Vec<_>>());
 }

@@ -10,6 +10,7 @@
 
 mod classes;
 mod matcher;
+mod paced;
 mod parser;
 mod program;
 mod resolver;
@@ -17,6 +18,7 @@ mod resolver;
 mod tests;
 
 pub(super) use matcher::Budget;
+pub(super) use paced::PacedResolver;
 pub use resolver::Resolver;
 
 use core::fmt;
@@ -29,7 +31,7 @@ const COMPILE_WORK: (usize, usize) = (64, 8);
 
 impl Budget {
     /// For one turn of a resolution.
-    pub(super) const TURN: Self = Self(1_000_000);
+    const TURN: Self = Self(1_000_000);
     /// For matching that cannot go on in a later call.
     pub(super) const REQUEST: Self = Self(4_000_000);
 }

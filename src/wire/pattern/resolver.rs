@@ -26,6 +26,8 @@ const MATCH_WORK: usize = 100;
 const MAX_KEPT_PATTERNS: usize = 8;
 /// The limit on the partial results of all resolutions.
 const MAX_HELD_BYTES: usize = 256 << 20;
+/// A resolution that takes this long causes a warning, and another one after each such interval.
+const SLOW_MS: i64 = 30_000;
 
 type Authorizer = Box<dyn Fn(Operation, Resource<'_>) -> bool + Send + Sync>;
 
@@ -34,7 +36,9 @@ type Authorizer = Box<dyn Fn(Operation, Resource<'_>) -> bool + Send + Sync>;
 ///
 /// [Start](Self::start) a resolution for each output. Until the resolver [is idle](Self::is_idle), call
 /// [`advance`](Self::advance) and then [`report`](Self::report), and serve other requests in between.
-/// The groups take turns, so a costly regex delays only its own group by more than a turn.
+/// If those need the same lock, pause for a millisecond, or they may never get it.
+/// The groups take turns, so a costly regex delays only its own group by more than a turn. The worst
+/// ones take hours on 100,000 topics. A warning names such a group and its regex every 30 seconds.
 ///
 /// A stored regex that does not compile keeps the topics that it has, with a warning.
 ///
@@ -54,6 +58,8 @@ struct Resolution {
     image: ClusterImage,
     authorizer: Authorizer,
     started: Timestamp,
+    /// When it has started, or has last warned that it is slow.
+    silent_since: Timestamp,
     /// For the first of `regexes`. The next one is the current regex.
     outcomes: Vec<Outcome>,
     scan: Scan,
@@ -96,6 +102,7 @@ impl Resolver {
             image,
             authorizer: Box::new(authorizer),
             started: time,
+            silent_since: time,
             outcomes: Vec::new(),
             scan: Scan::default(),
             matches: 0,
@@ -113,20 +120,7 @@ impl Resolver {
         self.advance_within(&mut { Budget::TURN });
     }
 
-    /// Advances and reports, for turns that share a budget.
-    pub(in crate::wire) fn take_turns(
-        &mut self,
-        budget: &mut Budget,
-        shard: &mut GroupShard,
-        env: &mut GroupEnv<'_>,
-    ) {
-        while !self.is_idle() && !budget.is_spent() {
-            self.advance_within(budget);
-            self.report(shard, env);
-        }
-    }
-
-    fn advance_within(&mut self, budget: &mut Budget) {
+    pub(super) fn advance_within(&mut self, budget: &mut Budget) {
         let keeps_pattern = self.queue.len() <= MAX_KEPT_PATTERNS;
         let Some(resolution) = self.queue.front_mut() else { return };
         self.held_bytes -= resolution.held_bytes();
@@ -145,7 +139,8 @@ impl Resolver {
     }
 
     fn report_within(&mut self, bytes_max: usize, shard: &mut GroupShard, env: &mut GroupEnv<'_>) {
-        if let Some(resolution) = self.pop_unfinished(shard, env) {
+        if let Some(mut resolution) = self.pop_unfinished(shard, env) {
+            resolution.warn_if_slow(env.time);
             self.queue.push_back(resolution);
         }
         // Groups that have gone take no turn, so they cannot fill the queue.
@@ -200,6 +195,19 @@ impl Resolution {
         self.current_regex().is_some_and(|regex| topics(regex).is_none())
     }
 
+    fn warn_if_slow(&mut self, time: Timestamp) {
+        if time.millis_since(self.silent_since) >= SLOW_MS {
+            self.silent_since = time;
+            warn!(
+                group = &*self.group_id,
+                regex = self.current_regex().map(shortened),
+                elapsed_ms = time.millis_since(self.started),
+                "a group waits for the topics of a costly regular expression: simplify it, or begin \
+                 it with a literal prefix"
+            );
+        }
+    }
+
     fn held_bytes(&self) -> usize {
         self.matches * size_of::<TopicName>()
             + self.scan.pause.as_ref().map_or(0, Pause::size_bytes)
@@ -214,7 +222,7 @@ impl Resolution {
             let Some(mut pattern) = kept.or_else(|| Pattern::new(regex)) else {
                 warn!(
                     group = &*self.group_id,
-                    regex = &**regex,
+                    regex = shortened(regex),
                     "a stored regular expression does not compile, so it gets no new topics"
                 );
                 self.outcomes.push(Outcome::Invalid);
@@ -272,6 +280,11 @@ impl Resolution {
         let resolved = ResolvedExpressions { image_offset, started, topics: &topics };
         shard.resolved(&self.group_id, Some(&resolved), env);
     }
+}
+
+/// The start of a regex, for the log.
+fn shortened(regex: &str) -> &str {
+    regex.char_indices().nth(200).map_or(regex, |(end, _)| regex.split_at(end).0)
 }
 
 fn as_strs(names: &[TopicName]) -> Vec<&str> {

@@ -21,7 +21,7 @@ use crate::transaction::{
 };
 use crate::transaction_version::TransactionVersion;
 use crate::wire::dispatch::{AdmissionCall, Call, CallId, Reply, Resource};
-use crate::wire::pattern::Resolver;
+use crate::wire::pattern::PacedResolver;
 
 /// How many timeouts of each coordinator one poll handles. An expiry of all offsets or transactional ids
 /// comes as many of them.
@@ -39,7 +39,7 @@ pub(super) enum Caller {
 #[derive(Debug)]
 pub(super) struct Coordinators {
     pub(super) groups: GroupShard,
-    pub(super) resolver: Resolver,
+    pub(super) regexes: PacedResolver,
     pub(super) transactions: TransactionShard,
     /// Each epoch has producer ids of its own, so none needs a write.
     producer_ids: Range<i64>,
@@ -59,7 +59,7 @@ impl Coordinators {
     pub(super) fn new(config: &BrokerConfig, epoch: i32) -> Self {
         Self {
             groups: GroupShard::new(config.groups.clone(), epoch),
-            resolver: Resolver::default(),
+            regexes: PacedResolver::default(),
             transactions: TransactionShard::new(config.transactions.clone(), epoch),
             producer_ids: (i64::from(epoch) - 1) << 32..i64::from(epoch) << 32,
             spare_producer_id: None,
@@ -263,15 +263,15 @@ impl Broker {
             authorizer.as_ref().is_none_or(|allows| allows(operation, resource))
         };
         let image = self.logs.image.clone();
-        self.coordinators.resolver.start(group_id, regexes, image, allows, self.time);
+        self.coordinators.regexes.resolver.start(group_id, regexes, image, allows, self.time);
     }
 
     pub(super) fn resolve_regexes(&mut self) {
-        let Coordinators { groups, resolver, .. } = &mut self.coordinators;
-        if !resolver.is_idle() {
+        let Coordinators { groups, regexes, .. } = &mut self.coordinators;
+        if !regexes.resolver.is_idle() {
             let (image, random) = (&self.logs.image, &mut *self.random);
             let env = &mut GroupEnv { now: self.now, time: self.time, image, random };
-            resolver.take_turns(&mut self.regex_budget, groups, env);
+            regexes.poll(groups, env);
             self.poll_coordinators(None);
         }
     }

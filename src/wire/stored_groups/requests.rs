@@ -194,7 +194,7 @@ impl StoredGroups {
             return self.shard.resolved(&group_id, None, &mut self.inputs.env(clock));
         };
         let allows = move |operation, resource: Resource<'_>| authorizer(operation, resource);
-        self.resolver.start(
+        self.regexes.resolver.start(
             group_id,
             regexes,
             self.inputs.image.clone(),

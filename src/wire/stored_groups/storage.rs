@@ -12,7 +12,7 @@ use crate::events::{info, warn};
 use crate::group::GroupWrite;
 use crate::group::offsets::OffsetToCommit;
 use crate::time::{Clock, Monotonic};
-use crate::wire::pattern::Resolver;
+use crate::wire::pattern::PacedResolver;
 use crate::write_outcome::WriteOutcome;
 
 /// Without a backoff, a host that executes outputs in a loop would never leave it while writes fail.
@@ -249,7 +249,7 @@ impl StoredGroups {
                 coordinator.close(env);
                 self.drain(clock);
                 self.shard = GroupShard::new(self.config.clone(), 0);
-                self.resolver = Resolver::default();
+                self.regexes = PacedResolver::default();
                 for (group_id, settings) in &self.group_settings {
                     self.shard.coordinator().configure(group_id, *settings);
                 }
