@@ -39,13 +39,16 @@ const DEFAULT_MAX_BYTES: usize = 16 << 20;
 /// [event](Self::next_event) returns. Keep the queue under the lock of its log, on leaders and
 /// followers. **After any other call, make these:**
 ///
-/// 1. If the queue [needs a load](Self::needs_load), begin one.
+/// 1. [Report the high watermark](Self::set_high_watermark). If the queue [needs a load](Self::needs_load),
+///    begin one.
 /// 2. Call [`next_write`](Self::next_write), and start that write.
 /// 3. Call [`next_event`](Self::next_event) until it has none.
 /// 4. Set a timer to [`next_deadline`](Self::next_deadline).
 ///
 /// One write is under way at a time, with the batches of many connections. No response rests on a batch
 /// that is not stored: a retry of one, or an error because of it, waits for the end of its write.
+///
+/// A host without transactions passes no transactional id, and gets neither `Verify` nor `Aborted` events.
 ///
 /// ```
 /// use kafka_coordination::producer::*;
@@ -137,7 +140,7 @@ impl<T> ProducerQueue<T> {
     }
 
     /// As [`PartitionProducers::begin_load`], whose rules for the log apply. Call it also after a
-    /// truncation. Batches wait until the load is finished or dropped, so the host can read without the
+    /// truncation, which must cut the transaction index too. Batches wait until the load is finished or dropped, so the host can read without the
     /// lock. After a load that has failed, they get `KAFKA_STORAGE_ERROR`. A batch that is stored and not
     /// committed gets `REQUEST_TIMED_OUT`.
     ///
@@ -186,7 +189,8 @@ impl<T> ProducerQueue<T> {
         Ok(())
     }
 
-    /// Makes this replica the leader in an epoch, or a follower (`None`). O(batches) for a change.
+    /// Makes this replica the leader in an epoch, or a follower (`None`). A host without leader epochs
+    /// passes `Some(-1)`. O(batches) for a change.
     ///
     /// On a follower, a batch that is written and not committed gets `REQUEST_TIMED_OUT`, since the next
     /// leader may have it or not. [`next_write`](Self::next_write) gives all others
@@ -208,7 +212,7 @@ impl<T> ProducerQueue<T> {
     }
 
     /// Reports the high watermark, on leaders and followers. Without replicas it is the log end offset
-    /// after each stored write. O(responses).
+    /// after each stored write and each load. O(responses).
     ///
     /// It counts only up to the end of the log and of the write under way, so report it again after
     /// the next write.

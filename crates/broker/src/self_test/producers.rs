@@ -6,6 +6,7 @@ use super::{Checks, TestBroker};
 use crate::api::Probability;
 use crate::args::Args;
 use bytes::Bytes;
+use kafka_coordination::ErrorCode;
 use kafka_protocol::messages::{ApiVersionsRequest, InitProducerIdRequest};
 use kafka_protocol::protocol::StrBytes;
 
@@ -54,8 +55,8 @@ async fn in_flight(
         checks.equal(reply, (0, offset), "a duplicate batch gets its original offset");
     }
     for (what, index) in [
-        ("a duplicate older than the last five batches is out of order", 0),
         ("a batch after a sequence gap is out of order", 7),
+        ("a duplicate older than the last five batches is out of order", 0),
     ] {
         let reply = client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
         checks.equal(reply, (OUT_OF_ORDER_SEQUENCE_NUMBER, -1), what);
@@ -71,6 +72,9 @@ async fn epochs(
     topic: &TestTopic,
     id: i64,
 ) -> Result<(), Failure> {
+    let reply = client.produce(topic, 0, nth_batch(id, 1, 1)?).await?;
+    let held = (ErrorCode::NotEnoughReplicas.code(), -1);
+    checks.equal(reply, held, "a batch that may overtake the failed one is held");
     let reply = client.produce(topic, 0, nth_batch(id, 1, 1)?).await?;
     checks.equal(
         reply,

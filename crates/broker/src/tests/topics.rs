@@ -39,7 +39,7 @@ async fn created_after_produce(checks: &mut Checks, client: &mut Client) -> Resu
             client.create("overtaken", 1).await?;
         }
     }
-    let expected = vec![UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_OR_PARTITION, 0, 0];
+    let expected = vec![UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::NotEnoughReplicas.code(), 0, 0];
     checks.equal(errors, expected, "no batch overtakes one that came before its topic");
     Ok(())
 }
