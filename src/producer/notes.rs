@@ -125,7 +125,7 @@ impl Receipt {
 /// The notes of one connection. Clients choose the keys, so it is no hash table.
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
-    notes: BTreeMap<NoteKey, Note>,
+    table: BTreeMap<NoteKey, Note>,
     /// The length above which the next sweep is due, if that is above [`MAX_FAILED`].
     sweep_above: usize,
     has_unknown_ids: bool,
@@ -149,20 +149,20 @@ impl Notes {
         topic_id: TopicKey,
         batch: BatchSequence,
     ) -> (Attempt, Receipt) {
-        if self.notes.len() > self.sweep_above.max(MAX_FAILED) {
+        if self.table.len() > self.sweep_above.max(MAX_FAILED) {
             self.sweep();
         }
         self.has_unknown_ids |= key.is_unknown_id;
         let follows_unknown_id = self.has_unknown_ids
             && !key.is_unknown_id
             && self.take_unknown_ids(key, topic_id, batch);
-        let (follows, receipt) = match self.notes.get_mut(&key) {
+        let (follows, receipt) = match self.table.get_mut(&key) {
             Some(note) => note.add(batch, topic_id),
             None if self.is_full => (false, Receipt::NONE),
             None => {
                 let shared = Arc::default();
                 let note = Note { last: batch, highest: batch, round: 0, topic_id, shared };
-                self.notes.entry(key).or_insert(note).add(batch, topic_id)
+                self.table.entry(key).or_insert(note).add(batch, topic_id)
             }
         };
         let predecessor = match (follows, follows_unknown_id) {
@@ -178,13 +178,13 @@ impl Notes {
     #[cold]
     fn take_unknown_ids(&mut self, key: NoteKey, topic_id: TopicKey, batch: BatchSequence) -> bool {
         let unknown = |topic| NoteKey { is_unknown_id: true, topic, ..key };
-        let former_id = self.notes.get(&key).filter(|it| it.is_open()).map(|it| it.topic_id);
+        let former_id = self.table.get(&key).filter(|it| it.is_open()).map(|it| it.topic_id);
         // Without a note, nothing says which id the topic has had. The batch's retry finds one.
-        let mut all = self.notes.range(unknown(TopicKey(0))..=unknown(TopicKey(u64::MAX)));
+        let mut all = self.table.range(unknown(TopicKey(0))..=unknown(TopicKey(u64::MAX)));
         let mut follows = former_id.is_none() && all.any(|(_, it)| batch.follows(it.last));
         // These are newer than the topic's own note, by which the batch could pass for a retry.
         for id in [topic_id].into_iter().chain(former_id) {
-            follows |= self.notes.remove(&unknown(id)).is_some_and(|it| batch.follows(it.last));
+            follows |= self.table.remove(&unknown(id)).is_some_and(|it| batch.follows(it.last));
         }
         follows
     }
@@ -193,7 +193,7 @@ impl Notes {
     #[cold]
     fn sweep(&mut self) {
         let mut failed = 0;
-        self.notes.retain(|_, it| {
+        self.table.retain(|_, it| {
             let is_in_flight = it.is_in_flight();
             let has_failed = !is_in_flight && it.is_open();
             failed += usize::from(has_failed);
@@ -202,24 +202,24 @@ impl Notes {
         if failed > MAX_FAILED && !mem::replace(&mut self.is_full, true) {
             info!(failed, "too many batches have failed: the connection is closed");
         }
-        self.sweep_above = self.notes.len() + self.notes.len() / 8;
+        self.sweep_above = self.table.len() + self.table.len() / 8;
     }
 
     /// Frees what a large request has left, between two requests. `ended` is the number of batches that
     /// have just ended, which pay for the sweep.
     #[cfg(feature = "wire")]
     pub(crate) fn shrink(&mut self, ended: usize) {
-        if self.notes.len() > MAX_FAILED && ended >= self.notes.len() / 8 {
+        if self.table.len() > MAX_FAILED && ended >= self.table.len() / 8 {
             self.sweep();
         }
         if self.is_full {
-            self.notes = BTreeMap::new();
+            self.table = BTreeMap::new();
         }
     }
 
     /// Tells the batches in flight that their connection is gone.
     pub(super) fn mark_dropped(&self) {
-        for note in self.notes.values() {
+        for note in self.table.values() {
             note.shared.is_connection_dropped.store(true, Ordering::Release);
         }
     }
@@ -244,7 +244,7 @@ mod tests {
     fn a_note_ends_also_after_its_last_round() {
         let mut notes = Notes::default();
         drop(add(&mut notes, 0, 0));
-        notes.notes.values_mut().for_each(|it| it.round = usize::MAX - 1);
+        notes.table.values_mut().for_each(|it| it.round = usize::MAX - 1);
         let late = add(&mut notes, 0, 1).1;
         drop(add(&mut notes, 0, 2));
         late.confirm();
@@ -259,7 +259,7 @@ mod tests {
         let mut notes = Notes::default();
         (0..10_000).for_each(|partition| drop(add(&mut notes, partition, 0)));
         assert!(notes.is_full());
-        assert_eq!(notes.notes.len(), MAX_FAILED + 1);
+        assert_eq!(notes.table.len(), MAX_FAILED + 1);
         assert_eq!(add(&mut notes, 0, 1).0, Predecessor::Unconfirmed);
     }
 }

@@ -137,7 +137,9 @@ impl ProduceOrder {
         if self.is_closed {
             exchange.close();
         } else {
-            batches.iter().for_each(|it| self.note(it, &mut exchange));
+            for batch in &batches {
+                self.note(batch, &mut exchange);
+            }
         }
         if self.earlier_requests_max > 0 {
             batches.sort_unstable_by_key(|it| it.key);
