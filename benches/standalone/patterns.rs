@@ -12,7 +12,6 @@ use kafka_coordination::{
     Clock, ManualClock, RequestId, SeededRandom, Timestamp, TopicId, WriteOutcome,
 };
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 const TOPICS: usize = 100_000;
@@ -68,24 +67,39 @@ fn timed(call: impl FnOnce()) -> Duration {
     start.elapsed()
 }
 
+/// Returns groups that serve requests. They load the rows of their import.
+fn start(image: &ClusterImage, clock: &ManualClock) -> StoredGroups {
+    let (config, mut rows) = (GroupConfig::default(), Vec::new());
+    let mut groups =
+        StoredGroups::new(config, image.clone(), 13, SeededRandom::new(1), clock).unwrap();
+    while let Some(output) = groups.poll(clock) {
+        match output {
+            Output::Load => groups.loaded(rows.clone(), clock).unwrap(),
+            Output::Import => _ = groups.import([], clock).unwrap(),
+            Output::Write(write) => {
+                let changes = write.changes().clone().into_iter();
+                rows.extend(changes.filter_map(|(key, row)| Some((key, row?))));
+                groups.written(write, WriteOutcome::Stored, clock);
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+    groups
+}
+
 /// Polls until there is no output.
 fn step(groups: &mut StoredGroups, clock: &ManualClock) {
     while let Some(output) = groups.poll(clock) {
-        match output {
-            Output::Load => groups.loaded(&BTreeMap::<Vec<u8>, Vec<u8>>::new(), clock).unwrap(),
-            Output::Import => _ = groups.import([], clock).unwrap(),
-            Output::Write(write) => groups.written(write, WriteOutcome::Stored, clock),
-            Output::Respond { .. } | Output::Disconnect { .. } => {}
+        if let Output::Write(write) = output {
+            groups.written(write, WriteOutcome::Stored, clock);
         }
     }
 }
 
 /// Returns the time of the heartbeat, and that of the longest step of its resolution.
 fn subscribe(image: &ClusterImage, regex: &str) -> (Duration, Duration) {
-    let (clock, random) = (&mut ManualClock::new(Timestamp::from_millis(0)), SeededRandom::new(1));
-    let mut groups =
-        StoredGroups::new(GroupConfig::default(), image.clone(), 13, random, &*clock).unwrap();
-    step(&mut groups, clock);
+    let clock = &mut ManualClock::new(Timestamp::from_millis(0));
+    let mut groups = start(image, clock);
     let join = frame(1, 0, consumer_join("g", &[]).with_subscribed_topic_regex(Some(text(regex))));
     let heartbeat =
         timed(|| groups.request(RequestId(0), join, [127, 0, 0, 1].into(), |_, _| true, &*clock));
