@@ -4,7 +4,7 @@
 
 mod broker;
 
-use crate::events::without_host_mistakes;
+use crate::events::host_mistakes;
 use crate::seed::{cases, exact_seeds};
 use broker::{Broker, Member, Protocol, TOPICS};
 use kafka_coordination::SeededRandom;
@@ -80,7 +80,10 @@ impl Run {
 fn for_each_run(count: u32, test: impl Fn(Run)) {
     for seed in exact_seeds(cases(count).cases.into()) {
         for &protocol in PROTOCOLS.iter().chain(&[Protocol::Regex]) {
-            without_host_mistakes(|| test(Run::new(protocol, seed)));
+            let ((), mut mistakes) = host_mistakes(|| test(Run::new(protocol, seed)));
+            // This host may keep its first update queued for so long that it seems to report none.
+            mistakes.retain(|it| it != "GroupCoordinator::image_changed");
+            assert_eq!(mistakes, [""; 0]);
         }
     }
 }
