@@ -113,7 +113,8 @@ fn produce_in_turns(partitions: i32, per_request: usize, producer_id: i64) -> (P
             for request in requests {
                 let mut exchange = order.begin(request, &context, NOW);
                 while let Some((id, Call::Append(call))) = exchange.next_call() {
-                    let log = &mut logs[usize::try_from(call.partition().partition).unwrap()];
+                    let log =
+                        logs.get_mut(usize::try_from(call.partition().partition).unwrap()).unwrap();
                     let mut append = call.validate(&LogValidator::default(), NOW, &mut |_, _| None);
                     append.append(log, NOW, |_| Ok(()));
                     log.advance_high_watermark(log.end_offset());

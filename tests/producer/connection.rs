@@ -310,7 +310,9 @@ fn a_connection_with_3000_healthy_partitions_is_never_closed_and_forgets_no_fail
         for first in (0..3).flat_map(|_| (0..3_000).step_by(in_flight)) {
             let partitions = (first..).take(in_flight);
             let batches: Vec<_> = partitions.map(|it| host.check_other(it).unwrap()).collect();
-            batches.into_iter().for_each(|mut it| it.take_receipt().confirm());
+            for mut batch in batches {
+                batch.take_receipt().confirm();
+            }
         }
         assert_eq!([1, 0].map(|it| host.produce(it)), [HELD, Accepted]);
     }

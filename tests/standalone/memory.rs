@@ -87,14 +87,14 @@ fn a_connection_with_many_healthy_partitions_stays_open_and_keeps_little_when_id
         let (producer, client) = (host.start_producer(None), host.connect());
         for sequence in 0..2 {
             let records = producer.batch(sequence, &["value"]);
-            for first in (0..PARTITIONS).step_by(per_request as usize) {
+            for first in (0..PARTITIONS).step_by(usize::try_from(per_request).unwrap()) {
                 let batches =
                     (first..first + per_request).map(|it| ("orders", it, records.clone()));
                 let response = host.call(client, PRODUCE, produce_all(batches));
                 let partitions = response.responses.iter().flat_map(|it| &it.partition_responses);
                 assert_eq!(
                     partitions.filter(|it| it.error_code == 0).count(),
-                    per_request as usize
+                    usize::try_from(per_request).unwrap()
                 );
             }
         }

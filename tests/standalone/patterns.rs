@@ -48,7 +48,7 @@ fn listed(host: &mut Host, client: ConnectionId, regex: &str) -> Result<Vec<Stri
     let list = ListTransactionsRequest::default().with_transactional_id_pattern(Some(text(regex)));
     let response = host.call(client, 2, list);
     let ids = response.transaction_states.iter().map(|it| it.transactional_id.to_string());
-    (response.error_code == 0).then(|| ids.collect()).ok_or(error(response.error_code))
+    (response.error_code == 0).then(|| ids.collect()).ok_or_else(|| error(response.error_code))
 }
 
 fn joined(count: usize, pattern: fn(usize) -> String) -> String {

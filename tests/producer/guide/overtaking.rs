@@ -82,7 +82,7 @@ impl Host for GuideHost {
         let errors = batches.into_iter().map(|(topic, bytes)| {
             let result = if bytes.len() > MAX_BATCH_BYTES {
                 let checked = self.connection.check(NAMES[topic], 0, bytes);
-                checked.and(Err(ErrorCode::MessageTooLarge.into()))
+                checked.and_then(|_| Err(ErrorCode::MessageTooLarge.into()))
             } else {
                 let partition = self.partitions[topic].as_mut().map(|it| (&mut disks[topic], it));
                 produce(&mut self.connection, NAMES[topic], 0, partition, bytes, now)
@@ -227,7 +227,7 @@ fn after_random_faults<H: Host>(seed: u64, keeps_connection: bool) -> World<H> {
 fn random_faults<H: Host>() {
     for seed in seeds(400) {
         without_host_mistakes(|| {
-            after_random_faults::<H>(seed, true).finish(&format!("seed {seed}"))
+            after_random_faults::<H>(seed, true).finish(&format!("seed {seed}"));
         });
     }
 }

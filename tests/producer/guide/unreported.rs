@@ -229,7 +229,7 @@ impl<L: Level> World<L> {
         let (id, topic) = (random.random_range(self.clients.ids()), random.random_range(0..TOPICS));
         match random.random_range(0..100) {
             0..8 => {
-                self.clients.producer(id).send(topic, random.random_range(1..=2), i64::MAX, false)
+                self.clients.producer(id).send(topic, random.random_range(1..=2), i64::MAX, false);
             }
             8..28 => self.clients.send(id, self.ms),
             28..42 => self.read(),

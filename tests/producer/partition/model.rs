@@ -312,10 +312,10 @@ impl World {
                 return;
             }
             Ending::NotStored => {
-                assert_eq!(finish(WriteOutcome::NotStored), Err(ErrorCode::KafkaStorageError))
+                assert_eq!(finish(WriteOutcome::NotStored), Err(ErrorCode::KafkaStorageError));
             }
             Ending::Unknown(_) => {
-                assert_eq!(finish(WriteOutcome::Unknown), Err(ErrorCode::RequestTimedOut))
+                assert_eq!(finish(WriteOutcome::Unknown), Err(ErrorCode::RequestTimedOut));
             }
             Ending::Dropped(_) => drop(finish),
         }

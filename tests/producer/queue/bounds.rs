@@ -21,7 +21,7 @@ fn fill(broker: &mut Broker, mut batch: impl FnMut(i32) -> Vec<u8>) -> ClientBat
     });
     assert!((MAX_BYTES..MAX_BYTES + 500).contains(&broker.queue().stats().queued_bytes));
     assert!(!broker.partition.host.has_room);
-    returned.expect("the queue has no limit")
+    returned.unwrap()
 }
 
 #[test]

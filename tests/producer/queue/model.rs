@@ -426,7 +426,7 @@ impl World {
 
     fn take_responses(&mut self) {
         for (tag, response) in mem::take(&mut self.broker.partition.host.responses) {
-            if let Some(header) = self.open.remove(&tag).expect("a second response") {
+            if let Some(header) = self.open.remove(&tag).unwrap() {
                 self.acknowledged.extend(response.ok().map(|offset| (offset, header)));
                 self.responses.insert(tag, response);
                 continue;

@@ -33,8 +33,9 @@ impl Oracle {
             if !header.is_control {
                 row.last_sequence += 1;
                 assert_eq!(header.base_sequence, row.last_sequence, "{header:?}");
-                row.transaction =
-                    row.transaction.or(header.is_transactional.then_some(header.base_offset));
+                row.transaction = row
+                    .transaction
+                    .or_else(|| header.is_transactional.then_some(header.base_offset));
             } else if let Some(first_offset) = row.transaction.take() {
                 if header.base_offset >= disk.high_watermark {
                     stable = stable.min(first_offset);

@@ -98,7 +98,7 @@ impl Host {
         while let Some((id, call)) = exchange.next_call() {
             match call {
                 Call::Append(call) => {
-                    let log = &mut self.logs[call.partition().partition as usize];
+                    let log = &mut self.logs[usize::try_from(call.partition().partition).unwrap()];
                     let mut append = call.validate(&LogValidator::default(), NOW, &mut |_, _| None);
                     let stored = if self.fails_writes { Err(KafkaStorageError) } else { Ok(()) };
                     append.append(log, NOW, |_| stored);
@@ -118,7 +118,7 @@ impl Host {
         commits: Vec<(CallId, CommitCall)>,
     ) -> Option<Vec<ErrorCode>> {
         for (id, call) in commits {
-            let log = &mut self.logs[call.partition().partition as usize];
+            let log = &mut self.logs[usize::try_from(call.partition().partition).unwrap()];
             log.advance_high_watermark(log.end_offset());
             exchange.complete(id, call.poll(log).unwrap());
         }

@@ -78,7 +78,7 @@ impl Host {
             version: 1,
         };
         self.call(|_, shard, env| {
-            shard.coordinator().consumer_heartbeat(RequestId(0), &heartbeat, env)
+            shard.coordinator().consumer_heartbeat(RequestId(0), &heartbeat, env);
         });
     }
 
