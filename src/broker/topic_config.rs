@@ -12,6 +12,7 @@ impl From<&TopicConfig> for LogValidator {
             max_message_bytes: size("max.message.bytes"),
             max_decompressed_message_bytes: size("max.decompressed.message.bytes"),
             is_compacted: config.has_policy("compact"),
+            max_compacted_record_bytes: usize::MAX,
             timestamp_type: match config.get("message.timestamp.type") {
                 Some("LogAppendTime") => TimestampType::LogAppendTime,
                 _ => TimestampType::CreateTime,

@@ -161,6 +161,10 @@ pub struct LogValidator {
     pub max_decompressed_message_bytes: usize,
     /// Whether `cleanup.policy` has `compact`, so that each record needs a key.
     pub is_compacted: bool,
+    /// The [largest record that the cleaner holds](crate::log::StreamCodec::record_bytes_max). A
+    /// compacted topic responds with `MESSAGE_TOO_LARGE` to a larger one that it would store
+    /// compressed. By default there is no such limit, as in Kafka.
+    pub max_compacted_record_bytes: usize,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
     /// `message.timestamp.before.max.ms`.
@@ -181,6 +185,7 @@ impl Default for LogValidator {
             max_message_bytes: 1_048_588,
             max_decompressed_message_bytes: 2_147_483_639,
             is_compacted: false,
+            max_compacted_record_bytes: usize::MAX,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,
             timestamp_after_max_ms: 3_600_000,
@@ -278,6 +283,7 @@ struct RecordValidator<'a> {
     now: Timestamp,
     index: i32,
     max_timestamp: Timestamp,
+    max_record_bytes: usize,
     has_consecutive_offsets: bool,
     /// The error code and the reason for the whole batch, if a record is invalid.
     batch_error: Option<(ErrorCode, &'static str)>,
@@ -302,6 +308,7 @@ impl RecordValidator<'_> {
             self.reject_record(ErrorCode::InvalidTimestamp, reason);
         }
         self.max_timestamp = self.max_timestamp.max(timestamp);
+        self.max_record_bytes = self.max_record_bytes.max(record.size_bytes);
         self.has_consecutive_offsets &= record.offset_delta == self.index;
         self.index = self.index.saturating_add(1);
     }
@@ -369,6 +376,13 @@ impl LogValidator {
         };
         let produced_compression = produced_batch.header().compression;
         let compression = self.compression.unwrap_or(produced_compression);
+        if self.is_compacted
+            && compression != Compression::None
+            && record_validator.max_record_bytes > self.max_compacted_record_bytes
+        {
+            let reason = "a compressed record is larger than the broker's limit for compaction";
+            return Err(LogError::Invalid { code: ErrorCode::MessageTooLarge, reason });
+        }
         let timestamp_type = self.timestamp_type;
         let fields =
             BatchHeader { compression, timestamp_type, max_timestamp, ..*produced_batch.header() };
@@ -436,6 +450,7 @@ impl LogValidator {
             now,
             index: 0,
             max_timestamp: NO_TIMESTAMP,
+            max_record_bytes: 0,
             has_consecutive_offsets: true,
             batch_error: None,
             errors: Vec::new(),

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::batch_header::{BATCH_HEADER_SIZE, BatchHeader, Compression, set_length_and_crc};
 use super::reader::Reader;
-use super::record_batch::{Record, RecordBatchError};
+use super::record_batch::RecordBatchError;
 use super::writer::{put_varint, put_varlong};
 
 /// The length that encodes null.
@@ -43,21 +43,23 @@ pub(crate) fn put_record(
     Some(())
 }
 
-/// Writes a copy of `record` with another timestamp delta. Returns `None`, and writes nothing, if
-/// the record's size overflows an `i32`.
+/// Writes a copy of a record with another timestamp delta. `record` follows its length, and may lack
+/// `missing_bytes` at its end, which the caller appends. Returns `None`, and writes nothing, if the
+/// record's size overflows an `i32`.
 #[inline]
 pub(crate) fn put_record_with_timestamp_delta(
-    record: &Record<'_>,
+    record: &[u8],
+    missing_bytes: usize,
     timestamp_delta: i64,
     out: &mut Vec<u8>,
 ) -> Option<()> {
     // The record has been read, so it has both fields.
-    let mut fields = Reader::new(record.bytes);
+    let mut fields = Reader::new(record);
     fields.int8("record attributes").ok()?;
     fields.varlong("timestamp delta").ok()?;
     let bits = ((timestamp_delta << 1) ^ (timestamp_delta >> (i64::BITS - 1))).cast_unsigned() | 1;
     let delta_size = (bits.ilog2() / 7 + 1) as usize;
-    put_varint(i32::try_from(1 + delta_size + fields.len()).ok()?, out);
+    put_varint(i32::try_from(1 + delta_size + fields.len() + missing_bytes).ok()?, out);
     // No attribute of a record is in use.
     out.push(0);
     put_varlong(timestamp_delta, out);

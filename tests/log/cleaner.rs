@@ -113,6 +113,7 @@ fn a_batch_that_cannot_be_decoded_fails_either_pass() {
         let mut flipped = encode_batch(&header, &compressed);
         *flipped.last_mut().unwrap() ^= 1;
         let of_plain = |plain: &[u8]| encode_batch(&header, &compress(compression, plain));
+        let with_byte = |at, byte| of_plain(&[&plain[..at], &[byte], &plain[at + 1..]].concat());
         let cases = [
             ("checksum", flipped),
             ("garbage", encode_batch(&header, &[0xff; 40])),
@@ -124,30 +125,89 @@ fn a_batch_that_cannot_be_decoded_fails_either_pass() {
                 of_plain(&encode_records(&header, &[record(0, "long key", Some("value"))])),
             ),
             ("negative length", of_plain(&[&[1], &plain[..]].concat())),
+            // The first record has its length, three fields, its key, its value, and no header.
+            ("long record", with_byte(0, plain[0] + 2)),
+            ("short record", with_byte(0, plain[0] - 2)),
+            ("long key", with_byte(4, 40)),
+            ("negative key length", with_byte(4, 3)),
+            ("long value", with_byte(8, 40)),
+            ("missing header", with_byte(12, 2)),
+            ("negative header count", with_byte(12, 1)),
         ];
         for (name, bad) in cases {
             let batches = [bad, single(2, "key", None)];
             // With the checkpoint behind it, only the second pass decodes the batch.
             for checkpoint in [None, Some(2), Some(ACTIVE)] {
-                let result = round(plan(&batches, checkpoint), &batches, Some(&CODECS));
-                assert!(
-                    matches!(result, Err(CleanerError::Batch(_) | CleanerError::Codec { .. })),
-                    "{compression:?}, {name}, {checkpoint:?}: {result:?}"
-                );
+                for codec in [CODECS, Codecs { record_bytes_max: 0, ..CODECS }] {
+                    let result = round(plan(&batches, checkpoint), &batches, Some(&codec));
+                    assert!(
+                        matches!(result, Err(CleanerError::Batch(_) | CleanerError::Codec { .. })),
+                        "{compression:?}, {name}, {checkpoint:?}, {codec:?}: {result:?}"
+                    );
+                }
             }
         }
     }
 }
 
 #[test]
-fn a_compressed_batch_needs_a_codec_that_can_hold_its_records() {
-    let large = "x".repeat(1_000);
-    let batches = [batch(Compression::Gzip, &[record(0, "key", Some(&large))])];
+fn a_compressed_batch_needs_a_codec() {
+    let batches = [batch(Compression::Gzip, &[record(0, "key", Some("value"))])];
     let run = |codec: Option<&dyn StreamCodec>| round(plan(&batches, None), &batches, codec);
     assert_eq!(run(None), Err(RecordBatchError::Compressed.into()));
-    let error = run(Some(&Codecs { record_bytes_max: 1_009, ..CODECS })).unwrap_err();
-    assert_eq!(error.to_string(), "a compressed record has 1010 bytes, more than 1009");
-    assert_eq!(run(Some(&Codecs { record_bytes_max: 1_010, ..CODECS })).unwrap(), batches);
+    assert_eq!(run(Some(&CODECS)).unwrap(), batches);
+}
+
+#[test]
+fn records_above_the_limit_of_the_codec_are_compacted_like_any_other() {
+    // More than one chunk of a compressor.
+    let large = "x".repeat(40_000);
+    let headers = vec![(b"large".to_vec(), Some(large.clone().into())), (Vec::new(), None)];
+    let records = [
+        record(0, "deleted", Some(&large)),
+        record(1, "updated", Some(&large)),
+        OwnedRecord { key: None, ..record(2, "", Some(&large)) },
+        OwnedRecord { timestamp: NOW - 1_000, ..record(3, "kept", Some(&large)) },
+        OwnedRecord { headers, ..record(4, "tombstone", None) },
+        record(5, "", Some("")),
+        record(6, "updated", Some(&large)),
+    ];
+    for compression in COMPRESSIONS {
+        let batches = [batch(compression, &records), single(7, "deleted", None)];
+        for (record_bytes_max, chunk_bytes) in [(0, 1), (100, 13), (100, 1 << 20), (1 << 20, 13)] {
+            let codec = Codecs { chunk_bytes, record_bytes_max };
+            let kept = round(plan(&batches, None), &batches, Some(&codec)).unwrap();
+            assert_eq!(decode(&read(&kept[0])), records[3..], "{compression:?}, {codec:?}");
+            assert_eq!(horizon(&read(&kept[0])), Some(NOW + DELETE_RETENTION_MS));
+
+            let later = plan(&kept, Some(ACTIVE)).without_delete_retention();
+            let kept = round(later, &kept, Some(&codec)).unwrap();
+            let offsets = kept.iter().flat_map(|it| decode(&read(it))).map(|it| it.offset);
+            assert_eq!(offsets.collect::<Vec<_>>(), [3, 5, 6]);
+        }
+    }
+}
+
+#[test]
+fn a_value_whose_key_is_too_long_to_read_never_outlives_its_tombstone() {
+    let small = Codecs { chunk_bytes: 4_096, record_bytes_max: 100 };
+    let large = Codecs { record_bytes_max: usize::MAX, ..small };
+    for (key_bytes, expected) in [(1 << 20, &[][..]), ((1 << 20) + 1, &[0, 2])] {
+        let key = "k".repeat(key_bytes);
+        let values = [record(0, &key, Some("old")), record(1, "short", Some("old"))];
+        let mut batches = vec![
+            batch(Compression::Gzip, &values),
+            single(2, &key, None),
+            single(3, "short", None),
+        ];
+        // The second round could read the key, but no longer maps its tombstone.
+        for (codec, checkpoint) in [(small, None), (large, Some(ACTIVE))] {
+            let plan = plan(&batches, checkpoint).without_delete_retention();
+            batches = round(plan, &batches, Some(&codec)).unwrap();
+            let offsets = batches.iter().flat_map(|it| decode(&read(it))).map(|it| it.offset);
+            assert_eq!(offsets.collect::<Vec<_>>(), expected);
+        }
+    }
 }
 
 type Fill<'a> = &'a mut dyn FnMut(&mut Vec<u8>) -> bool;

@@ -1,6 +1,6 @@
 //! Compaction of a `PartitionLog`, between random appends, transactions and deletions.
 
-use crate::codecs::{CODECS, COMPRESSIONS, decode, encode, horizon};
+use crate::codecs::{CODECS, COMPRESSIONS, Codecs, decode, encode, horizon};
 use crate::seed::cases;
 use crate::stored_log::{OwnedRecord, StoredLog, at, header_for};
 use kafka_coordination::TopicPartition;
@@ -197,9 +197,12 @@ impl Host {
             host.batches(offsets).map(|it| it.bytes().to_vec()).collect()
         };
         let before = checks.then(|| (self.consume(), self.records(), uncleanable(self)));
+        // Some rounds read the records in parts.
+        let record_bytes_max = if self.log.end_offset() % 2 == 0 { 0 } else { 1 << 20 };
+        let codec = Codecs { record_bytes_max, ..CODECS };
         let mut map = self.log.begin_cleaning(plan.clone()).unwrap();
         for batch in self.batches(map.offsets()) {
-            if map.add(&batch, Some(&CODECS)).unwrap().is_break() {
+            if map.add(&batch, Some(&codec)).unwrap().is_break() {
                 break;
             }
         }
@@ -209,7 +212,7 @@ impl Host {
             for batch in self.stored.batches(ALL) {
                 let offset = batch.header().base_offset;
                 let bytes = if offsets.contains(&offset) {
-                    cleaner.clean(&batch, Some(&CODECS)).unwrap()
+                    cleaner.clean(&batch, Some(&codec)).unwrap()
                 } else {
                     Some(batch.bytes())
                 };

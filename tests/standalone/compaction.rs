@@ -570,3 +570,26 @@ fn a_round_that_needs_several_turns_at_the_codec_does_not_wait_between_them() {
     host.advance(CHECK_INTERVAL_MS);
     assert_eq!(host.broker.stats().indexed_batches, 1);
 }
+
+#[cfg(feature = "codecs")]
+#[test]
+fn a_record_above_128_mib_is_refused_with_the_policy_and_compacted_if_it_is_stored_already() {
+    use kafka_coordination::broker::RecordCodec as _;
+    use kafka_coordination::codecs::Codecs;
+    use kafka_coordination::producer::{Compression, RecordBatch};
+    let mut host = start(quick_config(), &[]);
+    let records = [(&b"a"[..], Some(&vec![0; 128 << 20][..])), (b"b", Some(b"1"))];
+    let plain = encode_records(BatchHeader::new(host.clock.timestamp()), records).unwrap();
+    let plain = RecordBatch::read(&plain).unwrap();
+    let compressed = Codecs::new(1 << 30).encode(&plain, Compression::Gzip).unwrap();
+    let header = BatchHeader { compression: Compression::Gzip, ..*plain.header() };
+    let large = Bytes::from(encode_batch(&header, &compressed));
+    host.produce("orders", 0, large.clone()).unwrap();
+
+    host.request(crate::topic_client::ALTER_CONFIGS, set_configs("orders", &EAGER));
+    update(&mut host, &["a", "b=2"]);
+    host.advance(CHECK_INTERVAL_MS);
+    assert_eq!(host.broker.stats().indexed_batches, 2);
+    assert_eq!(read(&mut host), ["2 a", "3 b=2"]);
+    assert_eq!(host.produce("orders", 0, large), Err(ErrorCode::MessageTooLarge));
+}

@@ -15,7 +15,7 @@ use crate::codec::{
     CONTROL_TYPE_ABORT, CONTROL_TYPE_COMMIT, RecordBatch, RecordBatchError, has_delete_horizon,
 };
 use crate::events::warn;
-use crate::log::records::{RecordStream, StreamCodec};
+use crate::log::records::{READABLE_KEY_BYTES, RecordStream, StreamCodec};
 use crate::log::segment::Segment;
 use crate::time::Timestamp;
 
@@ -30,7 +30,7 @@ const MAX_BATCH_BYTES: u64 = i32::MAX as u64;
 /// | removed | when |
 /// | --- | --- |
 /// | a record | it is aborted, has no key, or a later record has its key |
-/// | a tombstone | its *delete horizon* has passed, `delete.retention.ms` after the first round that kept it |
+/// | a tombstone | its *delete horizon* has passed, `delete.retention.ms` after the first round that kept it, unless its key exceeds 1 MiB or it follows an [unread batch](Self::has_unread_batch) |
 /// | a marker | likewise, after the first round that found no batch of its transaction |
 /// | a batch without records | unless it is a [`LastRecord`](super::LastRecord) of an active producer, ends at the high watermark, or starts a leader epoch of a replicated log |
 #[derive(Debug)]
@@ -45,6 +45,7 @@ pub struct Cleaner {
     mapped_bytes: u64,
     is_changed: bool,
     has_failed: bool,
+    has_unread_batch: bool,
     /// The leader epoch of the last batch.
     leader_epoch: i32,
     selection: Selection,
@@ -103,6 +104,7 @@ impl Cleaner {
             mapped_bytes,
             is_changed: false,
             has_failed: false,
+            has_unread_batch: false,
             leader_epoch: 0,
             selection: Selection::default(),
             rewritten: Vec::new(),
@@ -174,6 +176,13 @@ impl Cleaner {
         }
     }
 
+    /// Whether the round has kept a batch whole that [exceeds the codec's
+    /// limit](StreamCodec::exceeds_limit). That batch may have values of the later tombstones, so a
+    /// round with a higher limit must map them again: give it a checkpoint from before this round.
+    pub const fn has_unread_batch(&self) -> bool {
+        self.has_unread_batch
+    }
+
     fn filter(
         &mut self,
         batch: &RecordBatch<'_>,
@@ -185,8 +194,17 @@ impl Cleaner {
         let has_expired = self.map.plan.has_expired(header.last_offset(), horizon);
         let previous_epoch =
             core::mem::replace(&mut self.leader_epoch, header.partition_leader_epoch);
-        let Selected { wants_horizon, has_deleted_key } =
-            self.select(batch, retain, has_expired, codec)?;
+        let selected = self.select(batch, retain, has_expired, codec);
+        if let Err(error) = &selected
+            && error.is_limit(batch, codec)
+        {
+            if !core::mem::replace(&mut self.has_unread_batch, true) {
+                let offset = header.base_offset;
+                warn!(offset, %error, "compaction keeps a batch whole, and all later tombstones");
+            }
+            return Ok(Outcome::Unchanged);
+        }
+        let Selected { wants_horizon, has_deleted_key } = selected?;
 
         let plan = &self.map.plan;
         if self.selection.count() == 0 {
@@ -253,6 +271,9 @@ impl Cleaner {
     /// Deviation: Kafka also sets the horizon of tombstones beyond a full map, though older values
     /// of their keys remain. A later round can remove both at once, and a consumer that has just
     /// read the value misses the deletion.
+    ///
+    /// Deviation: Kafka holds any record in memory. Here a key may be too large for that, so its record
+    /// stays, and so does each tombstone that could hide it.
     fn select(
         &mut self,
         batch: &RecordBatch<'_>,
@@ -274,9 +295,13 @@ impl Cleaner {
             let is_kept = retain != Retain::LatestOfKey || offset >= end_offset;
             let latest = record.key.filter(|_| !is_kept).and_then(|key| keys.get(key));
             let later = latest.filter(|latest| latest.offset() > offset);
-            let is_live = record.key.is_some() && (record.value.is_some() || !has_expired);
-            let stays = is_kept || (is_live && later.is_none());
-            has_tombstone |= stays && record.value.is_none();
+            // This goes by a fixed size, since an earlier round may have had a lower limit.
+            let may_hide_unread =
+                self.has_unread_batch || record.key.is_some_and(|it| it.len() > READABLE_KEY_BYTES);
+            let may_expire = !record.has_value && !may_hide_unread;
+            let is_live = record.key.is_some() && !(may_expire && has_expired);
+            let stays = is_kept || record.is_key_unread || (is_live && later.is_none());
+            has_tombstone |= stays && may_expire && !record.is_key_unread;
             has_deleted_key |= later.is_some_and(Latest::is_tombstone);
             self.selection.push(stays, record.timestamp);
         }

@@ -11,8 +11,8 @@ mod transactions;
 use alloc::string::String;
 use thiserror::Error;
 
-use super::records::DecodeError;
-use crate::codec::RecordBatchError;
+use super::records::{DecodeError, StreamCodec};
+use crate::codec::{RecordBatch, RecordBatchError};
 
 pub use filter::{CleanedGroup, Cleaner};
 pub use offset_map::OffsetMap;
@@ -30,7 +30,7 @@ pub enum CleanerError {
     /// The batch is corrupt, has the format 0 or 1, or is compressed and there is no codec.
     #[error(transparent)]
     Batch(#[from] RecordBatchError),
-    /// The [`StreamCodec`](super::StreamCodec) has failed, or a record exceeds its limit.
+    /// The [`StreamCodec`](super::StreamCodec) has failed.
     #[error("{message}")]
     Codec { message: String },
     /// A batch or a record does not follow the previous one, or is outside of the requested offsets
@@ -49,6 +49,13 @@ pub enum CleanerError {
     /// An earlier call has failed, or all groups are finished.
     #[error("the round has ended")]
     Ended,
+}
+
+impl CleanerError {
+    /// Whether the batch is intact as far as the codec can tell, and needs more memory than it has.
+    fn is_limit(&self, batch: &RecordBatch<'_>, codec: Option<&dyn StreamCodec>) -> bool {
+        matches!(self, Self::Codec { .. }) && codec.is_some_and(|it| it.exceeds_limit(batch))
+    }
 }
 
 impl From<DecodeError> for CleanerError {

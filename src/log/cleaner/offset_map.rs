@@ -98,27 +98,42 @@ impl OffsetMap {
         codec: Option<&dyn StreamCodec>,
     ) -> Result<(), CleanerError> {
         self.progress.advance(batch)?;
-        let (header, dirty) = (batch.header(), self.plan.first_dirty_offset..self.plan.limit);
-        if header.last_offset() >= dirty.start
+        let header = batch.header();
+        if header.last_offset() >= self.plan.first_dirty_offset
             && !header.is_control
             && self.transactions.aborted(header).is_none()
+            && let Err(error) = self.map_keys(batch, codec)
+            // The second pass keeps such a batch whole. Its unmapped keys only leave older values.
+            && !error.is_limit(batch, codec)
         {
-            let mut offsets = RecordOffsets::of(header);
-            let mut records = RecordStream::new(batch, codec)?;
-            while let Some(record) = records.next()? {
-                let offset = offsets.offset_of(&record)?;
-                let Some(key) = record.key.filter(|_| dirty.contains(&offset)) else { continue };
-                if !self.keys.insert(key, Latest::new(offset, record.value.is_none())) {
-                    let segments = &self.plan.segments;
-                    let segment = segments.get(index_containing(segments, offset));
-                    self.end_offset = self.end_offset.max(segment.map_or(0, |it| it.base_offset));
-                    self.is_full = true;
-                    return Ok(());
-                }
-                self.end_offset = offset + 1;
-            }
+            return Err(error);
         }
-        self.end_offset = self.progress.remaining.start;
+        if !self.is_full {
+            self.end_offset = self.progress.remaining.start;
+        }
+        Ok(())
+    }
+
+    fn map_keys(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        codec: Option<&dyn StreamCodec>,
+    ) -> Result<(), CleanerError> {
+        let dirty = self.plan.first_dirty_offset..self.plan.limit;
+        let mut offsets = RecordOffsets::of(batch.header());
+        let mut records = RecordStream::new(batch, codec)?;
+        while let Some(record) = records.next()? {
+            let offset = offsets.offset_of(&record)?;
+            let Some(key) = record.key.filter(|_| dirty.contains(&offset)) else { continue };
+            if !self.keys.insert(key, Latest::new(offset, !record.has_value)) {
+                let segments = &self.plan.segments;
+                let segment = segments.get(index_containing(segments, offset));
+                self.end_offset = self.end_offset.max(segment.map_or(0, |it| it.base_offset));
+                self.is_full = true;
+                break;
+            }
+            self.end_offset = offset + 1;
+        }
         Ok(())
     }
 

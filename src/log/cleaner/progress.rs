@@ -3,7 +3,8 @@
 use core::ops::Range;
 
 use super::CleanerError;
-use crate::codec::{BatchHeader, Record, RecordBatch};
+use crate::codec::{BatchHeader, RecordBatch};
+use crate::log::records::KeyedRecord;
 use crate::log::segment::{Segment, total_bytes};
 
 /// The position of a pass within a range of offsets.
@@ -73,7 +74,7 @@ impl RecordOffsets {
     /// Deviation: Kafka's cleaner trusts the offset deltas, which it does not check in a produced
     /// batch. With a wrong one, a value supersedes a later value.
     #[inline]
-    pub(super) fn offset_of(&mut self, record: &Record<'_>) -> Result<i64, CleanerError> {
+    pub(super) fn offset_of(&mut self, record: &KeyedRecord<'_>) -> Result<i64, CleanerError> {
         let offset = self.base_offset.saturating_add(record.offset_delta.into());
         if !self.remaining.contains(&offset) {
             return Err(CleanerError::OutOfOrder { offset });

@@ -4,8 +4,7 @@ use alloc::vec::Vec;
 
 use super::CleanerError;
 use crate::codec::{
-    BatchHeader, Compression, RecordBatch, put_record_with_timestamp_delta,
-    set_delete_horizon_flag, set_length_and_crc,
+    BatchHeader, Compression, RecordBatch, set_delete_horizon_flag, set_length_and_crc,
 };
 use crate::log::batch::NO_TIMESTAMP;
 use crate::log::records::{DecodeError, RecordStream, StreamCodec};
@@ -106,7 +105,7 @@ impl Selection {
             };
             let compressed = codec.compress(header.compression, core::mem::take(out), &mut fill);
             *out = failure.map_or_else(|| compressed.map_err(DecodeError::Codec), Err)?;
-            if (writer.unwritten > 0 && !writer.has_overflowed) || !out.starts_with(&header_bytes) {
+            if !writer.is_done() || !out.starts_with(&header_bytes) {
                 let message = "the codec has not appended all records to its output".into();
                 return Err(CleanerError::Codec { message });
             }
@@ -131,20 +130,22 @@ struct RecordWriter<'a> {
 }
 
 impl RecordWriter<'_> {
-    /// Appends records until `out` has `len` bytes, or none is left.
+    const fn is_done(&self) -> bool {
+        self.has_overflowed || self.unwritten == 0 && !self.records.has_rest()
+    }
+
+    /// Appends records, or parts of one, until `out` has `len` bytes, or none is left.
     fn write(&mut self, out: &mut Vec<u8>, len: usize) -> Result<(), DecodeError> {
-        while self.unwritten > 0
-            && !self.has_overflowed
-            && out.len() < len
-            && let Some(record) = self.records.next()?
-        {
+        while !self.is_done() && out.len() < len {
+            if self.records.has_rest() {
+                self.records.copy_rest(out)?;
+                continue;
+            }
             if self.selection.contains(self.index) {
-                let delta =
-                    record.timestamp.as_millis().checked_sub(self.base_timestamp.as_millis());
-                let written =
-                    delta.and_then(|it| put_record_with_timestamp_delta(&record, it, out));
-                self.has_overflowed = written.is_none();
+                self.has_overflowed = !self.records.copy(self.base_timestamp, out)?;
                 self.unwritten -= 1;
+            } else {
+                self.records.skip()?;
             }
             self.index += 1;
         }

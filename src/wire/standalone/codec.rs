@@ -96,6 +96,11 @@ impl RecordCodec for MeteredCodec {
     }
 }
 
+/// The validator of a topic, which knows the limit of the cleaner's codec.
+pub(super) fn validator_of(config: &TopicConfig) -> LogValidator {
+    LogValidator { max_compacted_record_bytes: SCAN_LIMIT_BYTES, ..config.into() }
+}
+
 /// Fails for a topic each of whose batches would be refused.
 pub(super) fn check_compression(config: &TopicConfig) -> Result<(), &'static str> {
     let compression = LogValidator::from(config).compression;

@@ -8,6 +8,7 @@ use core::ops::Range;
 
 use super::NODE_ID;
 use super::cleaned::Cleaned;
+use super::codec::validator_of;
 use super::config::{BrokerConfig, as_pairs};
 use super::format::{
     Damage, Kind, LogKey, MAX_WRITES_IN_FLIGHT, Object, TopicChange, WriteContent, WriteHeader,
@@ -176,7 +177,7 @@ impl Logs {
                 )?;
                 delta.create_topic(id, name.clone());
                 let config = self.topic_config(&configs);
-                let validator = LogValidator::from(&config);
+                let validator = validator_of(&config);
                 let log_config = config.log_config();
                 let epoch = self.epoch;
                 let topic =
@@ -213,7 +214,7 @@ impl Logs {
             TopicChange::Configs { id, configs } => {
                 let config = self.topic_config(&configs);
                 let topic = self.topics.0.get_mut(&id).ok_or(UNKNOWN_PARTITION)?;
-                topic.validator = LogValidator::from(&config);
+                topic.validator = validator_of(&config);
                 topic.log_config = config.log_config();
                 topic.configs = configs;
                 return Ok(ImageChanges::default());

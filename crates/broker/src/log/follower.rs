@@ -271,7 +271,9 @@ impl LocalLog {
         // New batches at these offsets would count as flushed.
         files.flushed_offset = files.flushed_offset.min(end);
         files.lower_checkpoints(|it| {
-            (it.recovery_point, it.first_dirty) = (Some(recovery_point), first_dirty);
+            it.recovery_point = Some(recovery_point);
+            // The cleaner may have kept the stored one lower.
+            it.first_dirty = it.first_dirty.min(first_dirty);
             it.is_contiguous = false;
             it.log_start = Some(start).filter(|start| *start > 0);
             it.high_watermark = it.high_watermark.map(|offset| offset.min(end));

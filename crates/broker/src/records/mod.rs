@@ -144,6 +144,11 @@ impl StreamCodec for Streams<'_> {
     fn record_bytes_max(&self) -> usize {
         self.limit
     }
+
+    fn exceeds_limit(&self, batch: &RecordBatch<'_>) -> bool {
+        let scanned = Codec(self.limit).codecs().scan(batch, &mut |_| Ok(()));
+        scanned.is_err_and(|error| error.code() == ErrorCode::MessageTooLarge)
+    }
 }
 
 pub(crate) fn invalid(error: impl Into<Box<dyn Error + Send + Sync>>) -> io::Error {

@@ -13,7 +13,9 @@ use crate::records::{Codec, ReservingCodec, batch_fields};
 use batches::{CODECS, MIB, batch, compressed, record_prefix, two_records, zstd_batch_of_zeros};
 use kafka_coordination::broker::{LogValidator, PartitionLog, RecordCodec};
 use kafka_coordination::producer::Compression::{self, Snappy};
-use kafka_coordination::producer::{Attempt, ProducerConfig, RecordBatch, TimestampType};
+use kafka_coordination::producer::{
+    Attempt, BatchHeader, ProducerConfig, RecordBatch, TimestampType, encode_records,
+};
 use kafka_coordination::{ErrorCode, TopicPartition};
 
 /// Compresses the records of an uncompressed batch, and keeps the rest of its header.
@@ -79,6 +81,33 @@ fn memory_bytes_limits_the_window_and_not_the_decompressed_size() {
         |window_log| validate_and_append(&[], zstd_batch_of_zeros(window_log, 65, MIB)).map(drop);
     assert_eq!(validate(22), Ok(()));
     assert_eq!(validate(23), Err(ErrorCode::MessageTooLarge));
+}
+
+#[test]
+fn a_compacted_topic_refuses_a_record_that_it_would_store_compressed_and_cannot_hold() {
+    let limit = Limits::of(&Args { memory_bytes: Some(8 * MIB), ..Args::default() }).decompression;
+    let validate = |policy, is_compressed, compression, value_bytes| {
+        let record = (&b"key"[..], Some(&vec![0; value_bytes][..]));
+        let mut sent = encode_records(BatchHeader::new(NOW), [record]).unwrap();
+        if is_compressed {
+            sent = compressed_batch(&sent, Compression::Gzip);
+        }
+        let configs = [
+            ("cleanup.policy", policy),
+            ("compression.type", compression),
+            ("max.message.bytes", "9000000"),
+        ];
+        validate_and_append(&configs, sent).map(drop)
+    };
+    // The other fields of the record have 12 bytes.
+    let (fits, too_large) = (limit - 12, limit - 11);
+    for (is_compressed, compression) in [(true, "producer"), (false, "gzip")] {
+        let refused = Err(ErrorCode::MessageTooLarge);
+        assert_eq!(validate("compact", is_compressed, compression, too_large), refused);
+        assert_eq!(validate("compact", is_compressed, compression, fits), Ok(()));
+        assert_eq!(validate("delete", is_compressed, compression, too_large), Ok(()));
+    }
+    assert_eq!(validate("compact", false, "producer", too_large), Ok(()));
 }
 
 #[test]

@@ -44,6 +44,9 @@ pub(super) struct CleanerState {
     pub(super) running_until: Option<i64>,
     /// Whether a batch has failed a round, or the log is being closed.
     is_stopped: bool,
+    /// Whether a round has kept a batch that needs more memory. The stored checkpoint then rises no
+    /// more: after a restart with that memory, the tombstones of its values must be mapped again.
+    has_unread_batch: bool,
     /// Whether there is a [`copy`], whose files have the names of the cleaner's.
     is_copying: bool,
 }
@@ -296,7 +299,10 @@ impl Round {
         if replaced.is_ok() {
             let first_dirty = Some(self.cleaner.end_offset());
             log.local.cleaner.first_dirty_offset = first_dirty;
-            if let Some(files) = &log.local.files {
+            log.local.cleaner.has_unread_batch |= self.cleaner.has_unread_batch();
+            if let Some(files) = &log.local.files
+                && !log.local.cleaner.has_unread_batch
+            {
                 files.update_checkpoints(|it| it.first_dirty = first_dirty);
             }
         }

@@ -4,11 +4,12 @@
 mod fixture;
 
 use super::compact;
+use crate::log::tests::leader::parse;
 use crate::log::tests::simulation::history::{
     NON_IDEMPOTENT_PRODUCER, PRODUCERS, TRANSACTIONAL_PRODUCERS, Value,
 };
 use crate::log::{Log, LogResources};
-use crate::records::tests::{barely_compressible, decompressed};
+use crate::records::tests::{barely_compressible, compressed_batch, decompressed};
 use crate::self_test::client;
 use crate::storage::disk::injection::{self, Loss};
 use crate::sync::lock;
@@ -308,35 +309,64 @@ fn a_batch_whose_keys_overflow_the_offset_map_takes_several_passes() {
     assert!(offsets(&fixture).is_empty());
 }
 
-/// If the round went on, it would remove the tombstone and keep the value that it deletes.
-#[test]
-fn a_batch_that_cannot_be_rewritten_fails_the_round() {
+/// A log whose cleaner may hold 1 MiB. It has the key 1, then a batch with the key 0 and 2 MiB for
+/// the key 2, and then tombstones for all three.
+fn with_large_record(compression: Compression) -> Fixture {
     let mut config = config(false);
     config.config.topic.segment_bytes = 1;
     config.resources =
         Arc::new(LogResources { decompression_bytes: 1 << 20, ..LogResources::default() });
-    let mut fixture = Fixture::new(config, true, "producer");
-    write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(1, Some(0))]);
-    let records = [(&[0][..], Some(&[0, 1][..])), (&[2], Some(&vec![0; 2 << 20]))];
-    let records = encode_records(BatchHeader::new(fixture.time()), records).unwrap();
-    let mut validator = LogValidator::default();
-    (validator.max_message_bytes, validator.compression) = (usize::MAX, Some(Compression::Gzip));
-    let now = fixture.time();
-    lock(&fixture.log).produce_with(&validator, &records, now).unwrap();
-    let mut failed_rounds = Vec::new();
-    for key in [0, 3, 4, 5] {
+    let fixture = Fixture::new(config, true, "producer");
+    let large = vec![0; 2 << 20];
+    let batches: [&[(&[u8], Option<&[u8]>)]; 3] = [
+        &[(&[1], Some(&[0]))],
+        &[(&[0], Some(&[0])), (&[2], Some(&large))],
+        &[(&[0], None), (&[1], None), (&[2], None)],
+    ];
+    for records in batches {
         let now = fixture.time();
-        let tombstone = encode_records(BatchHeader::new(now), [(&[key][..], None)]).unwrap();
-        lock(&fixture.log).produce(&tombstone, now).unwrap();
-        failed_rounds.push(compact(&fixture.log, now).is_err());
+        let batch = encode_records(BatchHeader::new(now), records.iter().copied()).unwrap();
+        lock(&fixture.log).produce(&compressed_batch(&batch, compression), now).unwrap();
+    }
+    fixture
+}
+
+/// Runs enough rounds to remove a tombstone, each after an update of the key 9. Returns the base
+/// offset and the number of records of each batch that was there before.
+fn compact_thrice(fixture: &mut Fixture) -> Vec<(i64, i32)> {
+    for _ in 0..3 {
+        let now = fixture.time();
+        let update = encode_records(BatchHeader::new(now), [(&[9][..], Some(&[0][..]))]).unwrap();
+        lock(&fixture.log).produce(&update, now).unwrap();
+        assert!(compact(&fixture.log, now).unwrap());
         fixture.now += DELETE_RETENTION_MS;
     }
-    let tombstone = crate::log::read_blocking(&fixture.log, 3..4, usize::MAX, true).unwrap();
-    assert_eq!(RecordBatch::read(&tombstone).map(|it| it.header().count), Ok(1));
-    assert_eq!(failed_rounds, [true, false, false, false], "the log is skipped after a failure");
-    assert_eq!(lock(&fixture.log).local.cleaner.first_dirty_offset, None);
-    fixture.step(Step::Restart);
-    compact(&fixture.log, fixture.time()).unwrap_err();
+    let bytes = lock(&fixture.log).bytes();
+    let mut batches: Vec<_> =
+        parse(&bytes).map(|it| (it.header().base_offset, it.header().count)).collect();
+    // The last update is in the active segment, so it hides nothing yet.
+    batches.truncate(batches.len() - 2);
+    batches
+}
+
+#[test]
+fn a_stored_record_above_the_limit_is_compacted() {
+    assert_eq!(compact_thrice(&mut with_large_record(Compression::Gzip)), []);
+}
+
+#[test]
+fn a_batch_whose_decoder_lacks_memory_stays_with_the_later_tombstones_until_there_is_enough() {
+    for truncates in [false, true] {
+        // Its window has 2 MiB.
+        let mut fixture = with_large_record(Compression::Zstd);
+        assert_eq!(compact_thrice(&mut fixture), [(1, 2), (3, 3)]);
+        if truncates {
+            lock(&fixture.log).local.lower_checkpoints();
+        }
+        fixture.context.resources = Arc::default();
+        fixture.step(Step::ShutDown);
+        assert_eq!(compact_thrice(&mut fixture), []);
+    }
 }
 
 #[test]
@@ -387,6 +417,8 @@ fn a_corrupt_batch_supersedes_nothing_and_fails_the_round() {
     let (before, error) = (stored(), compact(&fixture.log, fixture.time()).unwrap_err());
     assert_eq!(stored(), before);
     assert!(error.to_string().contains(path.to_str().unwrap()), "{error}");
+    assert!(!compact(&fixture.log, fixture.time()).unwrap(), "the log is skipped after a failure");
+    assert_eq!(lock(&fixture.log).local.cleaner.first_dirty_offset, None);
 }
 
 #[test]

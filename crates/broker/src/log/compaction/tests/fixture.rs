@@ -65,7 +65,7 @@ pub(super) enum Append {
 /// A log under test, and the model of the records that it has acknowledged.
 pub(super) struct Fixture {
     pub(super) directory: Option<Directory>,
-    context: LogContext,
+    pub(super) context: LogContext,
     topic_config: TopicConfig,
     pub(super) log: Mutex<Log>,
     /// Whether an injected I/O error simulates a crash, and whether any `Step::FailIo` has run.
