@@ -1,7 +1,7 @@
 //! The starts that are refused, since an oversight would lose records or leave out a protection.
 
 use super::Args;
-use super::environment::{is_file_key, security_variables};
+use super::environment::{authorizer_variables, is_file_key, unmet_listener_variables};
 use super::unsupported::{NO_POLICIES, POLICY_KEYS};
 use crate::config::environment::Environment;
 use crate::config::file::{ConfigError, Problems};
@@ -15,8 +15,9 @@ pub(super) fn check(args: &Args, environment: &Environment, problems: &mut Probl
     if args.self_test {
         return;
     }
+    check_variables(args, environment, problems);
     if args.config_file.is_none() {
-        check_ignored(args, environment, problems);
+        check_ignored(args, problems);
         problems.note(check_retention(args));
     }
     if !problems.concerns("log.dirs") && !problems.concerns("log.dir") {
@@ -25,7 +26,7 @@ pub(super) fn check(args: &Args, environment: &Environment, problems: &mut Probl
 }
 
 /// Refuses what only a config file can set, and what a single node would have to enforce.
-fn check_ignored(args: &Args, environment: &Environment, problems: &mut Problems) {
+fn check_ignored(args: &Args, problems: &mut Problems) {
     for key in args.static_config().ignored() {
         if is_file_key(key) {
             let message = "this config has no effect without --config-file. Set it in that file";
@@ -34,9 +35,27 @@ fn check_ignored(args: &Args, environment: &Environment, problems: &mut Problems
             problems.add(ConfigError::new(key, NO_POLICIES));
         }
     }
-    for name in security_variables(environment) {
-        let message = "this variable is not read, so each client would have full access. Set its \
-                       config with --config-file, or unset it";
+}
+
+/// Refuses a variable that asks for a protection which the broker would not have. A script may have
+/// written the config file from these variables.
+fn check_variables(args: &Args, environment: &Environment, problems: &mut Problems) {
+    let is_met = |name: &str, needs_tls: bool, needs_sasl: bool| {
+        // The listeners of a file are missing only after an error, which stops the start.
+        let Some(listeners) = &args.listeners else { return args.config_file.is_some() };
+        // Any listener may stand for one that the file has renamed.
+        let is_named = listeners.all.iter().any(|it| it.name == name);
+        let mut candidates = listeners.all.iter().filter(|it| it.name == name || !is_named);
+        // A member does not serve the listener of its controllers.
+        args.is_clustered() && name == args.cluster.controller_listener
+            || candidates.any(|it| (it.has_tls() || !needs_tls) && (it.has_sasl() || !needs_sasl))
+    };
+    let lacks_authorizer =
+        args.cluster.authorizer.is_none() && !problems.concerns("authorizer.class.name");
+    let authorizers = authorizer_variables(environment).filter(|_| lacks_authorizer);
+    for name in unmet_listener_variables(environment, is_met).chain(authorizers) {
+        let message = "this variable is not read, so the broker would lack the protection that it \
+                       asks for. Set its config with --config-file, or unset it";
         problems.add(ConfigError::new(&name, message));
     }
 }

@@ -1,5 +1,6 @@
 //! The starts that are refused for an oversight, and their ordinary neighbours.
 
+use super::file;
 use crate::args::Args;
 use crate::check;
 use crate::tests::crash::Directory;
@@ -64,7 +65,7 @@ fn without_a_file_the_keys_of_a_file_are_refused() {
 }
 
 #[test]
-fn without_a_file_only_the_variables_that_ask_for_security_are_refused() {
+fn only_the_variables_that_ask_for_security_are_refused() {
     const LISTENERS: &str = "KAFKA_LISTENERS";
     const MAP: &str = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP";
     const AUTHORIZER: &str = "KAFKA_CFG_AUTHORIZER_CLASS_NAME";
@@ -77,8 +78,51 @@ fn without_a_file_only_the_variables_that_ask_for_security_are_refused() {
         (&[(AUTHORIZER, ""), ("KAFKA_NODE_ID", "1"), ("KAFKA_SASL_PASSWORD", "a")], &[]),
     ] {
         assert_eq!(refused("--in-memory", variables, ""), expected, "{variables:?}");
-        assert_eq!(refused("file --in-memory", variables, ""), [""; 0]);
+        assert_eq!(refused("file --in-memory", variables, "num.partitions=2"), expected);
     }
+}
+
+#[test]
+fn a_variable_passes_if_the_file_gives_its_listener_the_protection() {
+    const FILE: &str = "\
+listeners=INNER://127.0.0.1:0,OUTER://127.0.0.2:0
+listener.security.protocol.map=INNER:PLAINTEXT,OUTER:SASL_PLAINTEXT
+sasl.enabled.mechanisms=PLAIN
+listener.name.outer.plain.sasl.jaas.config=\
+org.apache.kafka.common.security.plain.PlainLoginModule required user_a=\"b\";
+";
+    let refused = |listeners, map, file: &str| {
+        let variables =
+            [("KAFKA_LISTENERS", listeners), ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", map)];
+        refused("file --in-memory", &variables, file)
+    };
+    let both = "INNER://:1,outer://:2";
+    for (listeners, map, passes) in [
+        (both, "INNER:PLAINTEXT,OUTER:SASL_PLAINTEXT", true),
+        // The file has another name for it.
+        ("SASL_PLAINTEXT://:2", "", true),
+        (both, "INNER:SASL_PLAINTEXT,OUTER:SASL_PLAINTEXT", false),
+        (both, "INNER:PLAINTEXT,OUTER:SASL_SSL", false),
+        ("SSL://:2", "", false),
+    ] {
+        let expected: &[_] = if passes { &[] } else { &["KAFKA_LISTENERS"] };
+        assert_eq!(refused(listeners, map, FILE), expected, "{listeners}, {map}");
+    }
+    // The file has the listener, and only its own mistake is reported.
+    assert_eq!(refused("SSL://:2", "", "listeners=SSL://:x"), ["listeners"]);
+}
+
+#[test]
+fn a_member_needs_the_authorizer_of_a_variable_but_not_the_listener_of_its_controllers() {
+    const CLASS: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let variables = [
+        ("KAFKA_AUTHORIZER_CLASS_NAME", CLASS),
+        ("KAFKA_LISTENERS", "INNER://:1,QUORUM://:2"),
+        ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "INNER:PLAINTEXT,QUORUM:SSL"),
+    ];
+    let load = |more: &str| Args::with_environment([file::MEMBER, more].concat(), "", &variables);
+    load(&format!("authorizer.class.name={CLASS}")).unwrap();
+    assert!(load("").unwrap_err().to_string().contains("KAFKA_AUTHORIZER_CLASS_NAME: "));
 }
 
 #[test]
