@@ -4,7 +4,7 @@
 use super::{Args, parse_controller, parse_listener_name, unsupported};
 use crate::config::access::blocks_connections;
 use crate::config::file::{ConfigError, ConfigFile, NEEDS_CLUSTER, NO_PLUGINS, Problems, Setting};
-use crate::config::providers::Providers;
+use crate::config::providers::{AllowedClasses, Providers};
 use crate::config::static_config;
 use crate::net::Listeners;
 use clap::ArgMatches;
@@ -53,7 +53,8 @@ impl Args {
             keys.iter().for_each(|key| file.remove(key));
         }
         self.config.iter().for_each(|(key, value)| file.set(key, value));
-        file.resolve_variables(&Providers::of(&file));
+        // As in Kafka, the operator's own file may use any provider.
+        file.resolve_variables(&Providers::of(&file, &AllowedClasses::default()));
         let mut problems = Problems::default();
         problems.note(unsupported::check(&file));
         problems.note(check_closed_listeners(&file));

@@ -8,7 +8,7 @@
 use super::ConfigOverrides;
 use super::environment::Environment;
 use super::file::ConfigFile;
-use super::providers::{PROVIDERS, Providers};
+use super::providers::{AllowedClasses, PROVIDERS, Providers};
 use crate::net::{Connector, Listener, Listeners, protocol_name};
 use kafka_coordination::metadata::record::Secret;
 use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
@@ -42,6 +42,7 @@ const IRRELEVANT: &[&str] = &["gssapi", "kerberos", "oauthbearer", "refresh"];
 pub(crate) struct FileValues {
     values: Secret<BTreeMap<String, String>>,
     environment: Environment,
+    allowed_providers: AllowedClasses,
 }
 
 /// What a dynamic config changes in the listeners of a running broker.
@@ -114,9 +115,13 @@ fn is_security_key(key: &str, has_tls: bool, has_sasl: bool) -> bool {
 }
 
 impl FileValues {
-    pub(crate) fn of(file: &ConfigFile) -> Self {
+    pub(crate) fn of(file: &ConfigFile, allowed_providers: AllowedClasses) -> Self {
         let values = file.settings().map(|it| (it.key.to_owned(), it.value.to_owned()));
-        Self { values: Secret(values.collect()), environment: file.environment.clone() }
+        Self {
+            values: Secret(values.collect()),
+            environment: file.environment.clone(),
+            allowed_providers,
+        }
     }
 
     /// The file with dynamic values in place of its own. Their variables are replaced.
@@ -130,7 +135,7 @@ impl FileValues {
         for (key, value) in dynamic {
             file.set(key, value);
         }
-        file.resolve_variables(&Providers::of(&unresolved));
+        file.resolve_variables(&Providers::of(&unresolved, &self.allowed_providers));
         // The variables of these are replaced already.
         let kept = self.values.0.iter().filter(|(key, _)| !dynamic.contains_key(*key));
         kept.for_each(|(key, value)| file.set(key, value));

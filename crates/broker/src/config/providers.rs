@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 pub(super) const PROVIDERS: &str = "config.providers";
+const ALLOWLIST: &str = "org.apache.kafka.automatic.config.providers";
 const MAX_PROVIDERS: usize = 64;
 /// The limit for all variables of a config: the files that they read, and their replacements.
 const MAX_TOTAL_BYTES: u64 = 64 << 20;
@@ -36,6 +37,20 @@ enum Provider {
     Unusable(String),
 }
 
+/// The classes of the providers that dynamic values may use, separated by commas. `None` allows all.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AllowedClasses(Option<String>);
+
+impl AllowedClasses {
+    pub(crate) fn of(environment: &Environment) -> Self {
+        Self(environment.system_property(ALLOWLIST).map(str::to_owned))
+    }
+
+    fn contains(&self, class: &str) -> bool {
+        self.0.as_ref().is_none_or(|list| list.split(',').any(|it| it == class))
+    }
+}
+
 /// `None` allows all.
 struct AllowedPaths(Option<Vec<PathBuf>>);
 
@@ -43,13 +58,13 @@ struct AllowedPaths(Option<Vec<PathBuf>>);
 type PropertiesFiles = BTreeMap<PathBuf, BTreeMap<String, String>>;
 
 impl Providers {
-    pub(crate) fn of(file: &ConfigFile) -> Self {
+    pub(crate) fn of(file: &ConfigFile, allowed: &AllowedClasses) -> Self {
         let mut by_name = BTreeMap::new();
         for name in file.get(PROVIDERS).into_iter().flat_map(Setting::items) {
             let has_room = by_name.len() < MAX_PROVIDERS;
             by_name.entry(name.to_owned()).or_insert_with(|| {
                 if has_room {
-                    Provider::new(file, name)
+                    Provider::new(file, name, allowed)
                 } else {
                     Provider::Unusable(format!(
                         "{PROVIDERS} has over {MAX_PROVIDERS} names. Remove some"
@@ -161,7 +176,7 @@ impl Providers {
 }
 
 impl Provider {
-    fn new(file: &ConfigFile, name: &str) -> Self {
+    fn new(file: &ConfigFile, name: &str, allowed: &AllowedClasses) -> Self {
         let get = |key: &str| file.get(&format!("config.providers.{name}.{key}"));
         let Some(class) = get("class") else {
             return Self::Unusable(format!(
@@ -169,6 +184,12 @@ impl Provider {
                 shown(name)
             ));
         };
+        if !allowed.contains(class.value) {
+            return Self::Unusable(format!(
+                "the class of the provider {} is not allowed. Add it to the option -D{ALLOWLIST}",
+                shown(name)
+            ));
+        }
         let allowed_paths = || {
             let list = get("param.allowed.paths").filter(|it| !it.value.is_empty());
             AllowedPaths(list.map(|it| it.items().map(PathBuf::from).collect()))

@@ -143,7 +143,7 @@ impl Listeners {
             all: vec![Arc::new(listener)],
             inter_broker: Connector::plaintext(&args.cluster.listener),
             controller: Connector::plaintext(&args.cluster.controller_listener),
-            file_values: FileValues::default(),
+            file_values: FileValues::of(&ConfigFile::default(), args.allowed_providers.clone()),
             address_quotas,
             last_image: Mutex::default(),
         }
@@ -237,7 +237,7 @@ impl Listeners {
             all,
             inter_broker,
             controller,
-            file_values: FileValues::of(file),
+            file_values: FileValues::of(file, args.allowed_providers.clone()),
             address_quotas,
             last_image: Mutex::default(),
         })

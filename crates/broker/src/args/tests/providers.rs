@@ -3,6 +3,7 @@
 use super::file::MEMBER;
 use crate::args::Args;
 use crate::config::file::MAX_FILE_BYTES;
+use crate::config::file::Problems;
 use crate::tests::crash::Directory;
 use std::fs::{self, File};
 
@@ -162,6 +163,44 @@ fn dynamic_providers_add_to_those_of_the_file() {
     let dynamic = dynamic.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     let file = args.listeners().file_values.with_dynamic(&dynamic);
     assert_eq!(file.get("max.connections.per.ip").unwrap().value, "77");
+}
+
+#[test]
+fn a_dynamic_value_uses_only_the_providers_that_the_system_property_allows() {
+    const KEY: &str = "max.connections.per.ip.overrides";
+    const PACKAGE: &str = "org.apache.kafka.common.config.provider";
+    let root = files("providers-allowed");
+    let (path, class) = (root.path().display(), format!("{PACKAGE}.DirectoryConfigProvider"));
+    let file = format!(
+        "config.providers=own\nconfig.providers.own.class={class}\nbroker.rack=${{own:{path}/open:rack.id}}"
+    );
+    let resolve = |options: &str, provider: &str, list: &str| {
+        let option = format!("-Xmx1g -Dorg.apache.kafka.automatic.config.providers={list}");
+        let environment = std::iter::once(("KAFKA_OPTS", option)).collect();
+        let line =
+            format!("broker {options} --controllers c:1 --cluster-id c --id 7 --data-dir /a");
+        let line = line.split_whitespace().chain(["--config", "log.retention.hours=1"]);
+        // As in Kafka, the list does not apply to the values of the file.
+        let args = Args::load_with(line, &environment, |_| Ok(file.clone().into())).unwrap();
+        let dynamic = [
+            ("config.providers", "added".to_owned()),
+            ("config.providers.added.class", class.clone()),
+            (KEY, format!("${{{provider}:{path}/open:rack.id}}")),
+        ];
+        let dynamic = dynamic.map(|(key, value)| (key.to_owned(), value)).into();
+        let file = args.listeners().file_values.with_dynamic(&dynamic);
+        let (value, mut problems) = (file.get(KEY).unwrap().value.to_owned(), Problems::default());
+        file.check_variables(&mut problems);
+        problems.finish().map(|()| value).map_err(|error| error.to_string())
+    };
+    let other = format!("{PACKAGE}.FileConfigProvider");
+    for (options, provider) in [("file", "added"), ("file", "own"), ("", "added")] {
+        for list in ["none", "", "DirectoryConfigProvider", &other] {
+            let error = resolve(options, provider, list).unwrap_err();
+            assert!(error.contains("org.apache.kafka.automatic.config.providers"), "{error}");
+        }
+        assert_eq!(resolve(options, provider, &format!("{other},{class}")).unwrap(), "west");
+    }
 }
 
 #[test]
