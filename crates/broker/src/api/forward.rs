@@ -79,7 +79,8 @@ async fn forward_resources(
     let version = api.response_header_version(header.request_api_version);
     ResponseHeader::decode(response, version)?;
     let _throttle_time_ms = response.try_get_i32().ok();
-    // The length of the array is skipped, since `kafka-protocol` would allocate what it claims.
+    // The length of the array is skipped. `kafka-protocol` would allocate a struct for each remaining
+    // byte if it claimed as many, which is tens of gigabytes for a peer's largest response.
     if version == 0 {
         let _length = response.try_get_i32().ok();
     } else {

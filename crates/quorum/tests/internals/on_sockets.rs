@@ -59,7 +59,7 @@ fn a_response_that_is_too_large_or_for_another_request_is_refused() {
 fn a_description_of_a_cluster_that_is_cut_short_or_has_a_false_count_names_no_leader() {
     let response = |count: &[u8], leader_id: u8| {
         let cluster = [&[0; 12][..], &[2, 0x81, 1], &[b'c'; 128], &[0, 0, 0, leader_id]].concat();
-        [&cluster, count, &[0, 0, 0, 7, 2, b'h', 0, 0, 0, 9, 0, 0]].concat()
+        [&cluster, count, &[0, 0, 0, 7, 2, b'h', 0, 0, 0, 9, 0, 0], &[0; 5]].concat()
     };
     let valid = response(&[2], 7);
     let leader = decode_leader(valid.clone().into()).unwrap();
