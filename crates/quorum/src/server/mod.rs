@@ -519,8 +519,11 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         let peers = Arc::clone(&self.peers);
         let is_paused = self.paused_peer.take_if(|peer| *peer == to).is_some();
         let mut pause = if is_paused { peers.timeout / 4 } else { Duration::ZERO };
-        if matches!(&request, Request::Vote(it) if it.is_pre_vote) {
-            pause = pause.max(self.backlog.pre_vote_pause(self.host.backlog()));
+        if let Request::Vote(vote) = &request
+            && vote.is_pre_vote
+        {
+            let for_backlog = self.backlog.pre_vote_pause(self.host.backlog());
+            pause = pause.max(for_backlog).max(self.stagger(vote.candidate.id));
         }
         let started = self.workers.run(move || {
             thread::sleep(pause);
@@ -532,6 +535,18 @@ impl<D: Disk, S: StateMachine> Server<D, S> {
         let failure = Response::Failed(ErrorCode::BrokerNotAvailable);
         self.host.handle_response(correlation, failure, self.clock.monotonic())?;
         self.host.execute_effects(&self.clock)
+    }
+
+    /// How long a pre-vote waits for the voters with lower ids. The followers of a dead leader time out
+    /// together, and would split the vote. It is at most a fifth of the fetch timeout, so a voter with a
+    /// backlog still comes last.
+    fn stagger(&self, local_id: i32) -> Duration {
+        // A leader that resigns has put its successors in order.
+        if self.fetched_at.elapsed() < self.peers.timeout / 2 {
+            return Duration::ZERO;
+        }
+        let earlier = self.host.replica.control_log().voters().keys().filter(|it| it.id < local_id);
+        earlier.take(8).map(|_| self.peers.timeout / 40).sum()
     }
 }
 

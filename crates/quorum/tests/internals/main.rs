@@ -41,6 +41,7 @@ mod forwarding;
 mod listening;
 mod on_files;
 mod on_sockets;
+mod pre_votes;
 mod routes;
 mod several_addresses;
 mod simulation;

@@ -31,7 +31,7 @@ fn only_voters_disk(address: &str) -> Result<MemoryDisk> {
 }
 
 /// The node makes no snapshot, so its log keeps all batches.
-fn start(
+pub(crate) fn start(
     disk: &MemoryDisk,
     voter: &str,
     events: SyncSender<Event>,
