@@ -188,32 +188,22 @@ fn exactly_once_imports_a_directory_with_a_file_for_each_partition() {
 }
 
 /// Starts `exactly_once` on these bytes as its file. Returns whether it listens.
-fn starts_with_file(directory: &Directory, file: &[u8]) -> bool {
+pub(crate) fn starts_with_file(directory: &Directory, file: &[u8]) -> bool {
     std::fs::write(directory.path().join("objects"), file).unwrap();
     let option = format!("--data-dir={}", directory.path().display());
     let mut program = Program::with_arguments("exactly_once", &[&option, "0"]);
     program.wait_for(|line| line.starts_with("listening on ").then_some(())).is_some()
 }
 
-/// A copy of the directory that today's `exactly_once` has opened.
-fn upgraded_directory() -> Directory {
-    let directory = Directory::copy("standalone/exactly_once");
-    assert!(starts_with_file(
-        &directory,
-        &std::fs::read(directory.path().join("objects")).unwrap()
-    ));
-    directory
-}
-
 #[test]
-fn exactly_once_takes_no_damaged_length_for_a_torn_write() {
-    let directories = [Directory::copy("standalone/exactly_once"), upgraded_directory()];
-    for (directory, is_upgraded) in directories.into_iter().zip([false, true]) {
+fn exactly_once_takes_no_damaged_length_of_an_older_file_for_a_torn_write() {
+    for (name, has_checksums) in [("standalone", false), ("compaction", true)] {
+        let directory = Directory::copy(&format!("{name}/exactly_once"));
         let read = |name| std::fs::read(directory.path().join(name));
         let intact = read("objects").unwrap();
         let first_object = intact.windows(4).position(|it| it == b"KCDL").unwrap();
         let last_name = intact.windows(8).rposition(|it| it == b"journal/").unwrap();
-        let places: Vec<_> = if is_upgraded {
+        let places: Vec<_> = if has_checksums {
             (0..first_object).chain(last_name - 16..last_name + 28).collect()
         } else {
             // The high bytes of the first two lengths.

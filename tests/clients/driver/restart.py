@@ -21,7 +21,7 @@ INPUTS = OPEN, ABORTED = "input-of-open", "input-of-aborted"
 # The broker keeps up to 400 writes for its two checkpoints, and its file has up to twice what it keeps.
 REWRITES, REWRITE_BYTES = 1200, 4000
 TORN_BYTES = 50
-# The bytes of the file `objects` before its first object.
+# The bytes of the file `objects` before its first write.
 MAGIC_BYTES = 10
 
 
