@@ -90,6 +90,10 @@ impl<'a> From<Record<'a>> for KeyedRecord<'a> {
     }
 }
 
+/// A record's timestamp, its first bytes with at least the fields before the key, and how many more
+/// it has.
+type RecordStart<'a> = (Timestamp, &'a [u8], usize);
+
 /// A reader of records, which may have any size. It must not be used after an error.
 pub(super) enum RecordStream<'a> {
     Uncompressed(Records<'a>),
@@ -239,9 +243,8 @@ impl CompressedRecords<'_> {
         Ok(Some((offset_delta, timestamp)))
     }
 
-    /// Returns the next record's timestamp, its bytes that are decompressed already, and how many
-    /// more it has. The former include the fields before the key.
-    fn take_start(&mut self) -> Result<Option<(Timestamp, &[u8], usize)>, DecodeError> {
+    /// Takes the bytes of the next record that are decompressed already.
+    fn take_start(&mut self) -> Result<Option<RecordStart<'_>>, DecodeError> {
         let Some((length_bytes, length)) = self.peek_length()? else { return Ok(None) };
         let (_, timestamp, _) = self.begin(length_bytes, length)?;
         let start = self.take_part(length)?;

@@ -318,12 +318,11 @@ fn with_large_record(compression: Compression) -> Fixture {
         Arc::new(LogResources { decompression_bytes: 1 << 20, ..LogResources::default() });
     let fixture = Fixture::new(config, true, "producer");
     let large = vec![0; 2 << 20];
-    let batches: [&[(&[u8], Option<&[u8]>)]; 3] = [
-        &[(&[1], Some(&[0]))],
+    for records in [
+        &[(&[1][..], Some(&[0][..]))][..],
         &[(&[0], Some(&[0])), (&[2], Some(&large))],
         &[(&[0], None), (&[1], None), (&[2], None)],
-    ];
-    for records in batches {
+    ] {
         let now = fixture.time();
         let batch = encode_records(BatchHeader::new(now), records.iter().copied()).unwrap();
         lock(&fixture.log).produce(&compressed_batch(&batch, compression), now).unwrap();
