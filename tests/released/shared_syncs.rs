@@ -101,7 +101,7 @@ fn exactly_once_refuses_damage_before_its_last_write() {
         zeroed(&intact, synced.clone()),
         // The last write is torn too.
         zeroed(&intact, synced.end - 10..last.end),
-        zeroed(&intact[..last.end - 10], synced.clone()),
+        zeroed(&intact[..last.end - 10], synced),
         // The first write was synced before the file got its name.
         zeroed(&intact, 10..last.end),
         intact[..10].into(),
