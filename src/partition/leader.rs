@@ -4,7 +4,7 @@ use super::brokers::Brokers;
 use super::manager::{Context, ReplicaManager};
 use super::purgatory::{DelayedOperation, DelayedOperationKind, WaitList};
 use super::replica::RemoteReplica;
-use super::state::{Partition, Role};
+use super::state::{Partition, PartitionKey, Role};
 use crate::error_code::ErrorCode;
 use crate::time::Monotonic;
 use alloc::boxed::Box;
@@ -16,6 +16,8 @@ pub(super) struct LeaderState {
     /// The other replicas, by ascending id.
     pub(super) followers: Box<[RemoteReplica]>,
     pub(super) has_pending_isr_change: bool,
+    /// The first offset that waits for the host's sync, or `i64::MAX`.
+    first_unsynced_offset: i64,
     delayed_produces: WaitList,
     delayed_deletes: WaitList,
 }
@@ -26,6 +28,7 @@ impl LeaderState {
             epoch_start_offset: 0,
             followers: Box::default(),
             has_pending_isr_change: false,
+            first_unsynced_offset: i64::MAX,
             delayed_produces: WaitList::EMPTY,
             delayed_deletes: WaitList::EMPTY,
         }
@@ -96,6 +99,11 @@ impl LeaderState {
 }
 
 impl Partition {
+    /// Whether this leader's high watermark is [held](ReplicaManager::hold_high_watermark).
+    pub(crate) fn awaits_sync(&self) -> bool {
+        self.leader().is_some_and(|it| it.first_unsynced_offset != i64::MAX)
+    }
+
     /// Advances a leader's high watermark, completes the delayed operations that the high or low
     /// watermark now satisfies, and adds the partition to the next lag check (Kafka:
     /// `maybeShrinkIsr`) if necessary.
@@ -107,7 +115,8 @@ impl Partition {
         let Some(leader) = self.leader() else { return };
         let (start_offset, end_offset) = (self.log.start_offset(), self.log.end_offset());
         let can_commit = !leader.is_under_min_isr(self.min_insync_replicas);
-        let replicated_offset = leader.replicated_offset(end_offset, cx, now);
+        let replicated_offset =
+            leader.replicated_offset(end_offset, cx, now).min(leader.first_unsynced_offset);
         if can_commit && replicated_offset > self.log.high_watermark() {
             self.track_changes(&mut cx.effects, |log, changes| {
                 log.set_high_watermark(replicated_offset, changes);
@@ -146,6 +155,26 @@ impl Context {
 }
 
 impl ReplicaManager {
+    /// Keeps a leader's high watermark from passing `offset`, or with `None` lets it go.
+    pub(crate) fn hold_high_watermark(
+        &mut self,
+        key: PartitionKey,
+        offset: Option<i64>,
+        now: Monotonic,
+    ) {
+        let Some(partition) = self.partitions.get_mut(key) else { return };
+        let Role::Leader(leader) = &mut partition.role else { return };
+        leader.first_unsynced_offset = offset.unwrap_or(i64::MAX);
+        partition.update_watermarks(&mut self.cx, now);
+    }
+
+    /// Responds with `REQUEST_TIMED_OUT` to all that waits for a leader's watermarks.
+    pub(crate) fn time_out_operations(&mut self, key: PartitionKey) {
+        if let Some(Role::Leader(leader)) = self.partitions.get_mut(key).map(|it| &mut it.role) {
+            leader.fail_delayed_operations(ErrorCode::RequestTimedOut, &mut self.cx);
+        }
+    }
+
     /// Puts a leader's operation into the purgatory for at most `timeout_ms`, and updates the
     /// partition's watermarks.
     pub(super) fn delay_operation(
@@ -155,6 +184,9 @@ impl ReplicaManager {
         now: Monotonic,
     ) {
         let Some(partition) = self.partitions.get_mut(operation.key) else { return };
+        // A timeout cannot take the batch back, so its retry would only add to the disk's load.
+        let is_produce = matches!(operation.kind, DelayedOperationKind::Produce { .. });
+        let timeout_ms = if is_produce && partition.awaits_sync() { i32::MAX } else { timeout_ms };
         if let Role::Leader(leader) = &mut partition.role {
             let deadline = now.saturating_add(i64::from(timeout_ms));
             self.cx.purgatory.insert(leader.wait_list(operation.kind), operation, deadline);

@@ -69,6 +69,12 @@ impl PendingAppend {
         self.leader_epoch
     }
 
+    /// Makes the write wait for its commit, whatever its `acks`.
+    #[cfg(feature = "wire")]
+    pub(crate) const fn await_commit(&mut self, request: RequestId) {
+        self.acks = Acks::All { request, timeout_ms: i32::MAX };
+    }
+
     fn is_current(&self, partition: &Partition) -> bool {
         partition.is_leader() && partition.leader_epoch == self.leader_epoch
     }

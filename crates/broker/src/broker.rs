@@ -49,7 +49,7 @@ pub(crate) struct Broker {
     pub(crate) publisher: Arc<Publisher>,
     pub(crate) metadata_source: MetadataSource,
     pub(crate) internal_topics: Arc<InternalTopicCreator>,
-    pub(crate) faults: ResponseFaults,
+    pub(crate) faults: Arc<ResponseFaults>,
     tasks: Tasks,
 }
 
@@ -70,8 +70,8 @@ impl Broker {
             config.replica_fetch_response_max_bytes.min(half_pool);
         let replication =
             Replication::new(config, cache.node.id, random.next_u64(), Monotonic::from_millis(0))?;
-        let replicas =
-            Replicas::new(replication, Sessions::new(args.sessions, limits.sessions)?, clock);
+        let sessions = Sessions::new(args.sessions, limits.sessions)?;
+        let replicas = Replicas::new(replication, sessions, spawner.clone(), clock);
 
         let producer_ids = Arc::new(ProducerIds::new(stored_metadata.journal(), clock));
         let coordinators = Arc::new(Coordinators::new(
@@ -106,7 +106,7 @@ impl Broker {
         Ok(Self {
             network: Arc::new(Network::new(&limits)),
             internal_topics: InternalTopicCreator::new(metadata_source.clone(), clock, spawner),
-            faults: ResponseFaults::new(args.drop_responses, args.seed),
+            faults: Arc::new(ResponseFaults::new(args.drop_responses, args.seed)),
             fetch_max_bytes: args.static_config().value("fetch.max.bytes"),
             args,
             limits,
@@ -156,6 +156,11 @@ impl Broker {
     pub(crate) fn scheduler(&self) -> Scheduler {
         let (cache, logs) = (Arc::clone(&self.cache), Arc::clone(&self.logs));
         Scheduler { cache, logs, replicas: Arc::clone(&self.replicas) }
+    }
+
+    /// Whether writes may wait for fsyncs that they share: it is a single node with files.
+    pub(crate) fn shares_syncs(&self) -> bool {
+        self.logs.store.is_some() && !self.args.is_clustered()
     }
 
     /// The current snapshot of the topics.

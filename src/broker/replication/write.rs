@@ -72,6 +72,34 @@ impl Replication {
         Ok(())
     }
 
+    /// For a leader without followers that syncs its log after the appends: keeps the high watermark
+    /// from passing `offset`, the first that awaits a sync. Call it before the append is reported,
+    /// and after each sync, with `None` once nothing awaits one. O(1 + operations that complete).
+    ///
+    /// While the high watermark is held, each batch of `wire::dispatch` waits for it, whatever its
+    /// `acks`, and no write times out.
+    #[doc(hidden)]
+    pub fn hold_high_watermark(
+        &mut self,
+        log: &mut PartitionLog,
+        offset: Option<i64>,
+        now: Monotonic,
+    ) {
+        if let Ok(key) = log.partition_key() {
+            self.manager.hold_high_watermark(key, offset, now);
+        }
+        self.copy_state_to(log);
+    }
+
+    /// Reports that the sync for which the high watermark is [held](Self::hold_high_watermark) has
+    /// failed. The waiting writes may be stored or not, so they get `REQUEST_TIMED_OUT`.
+    #[doc(hidden)]
+    pub fn sync_failed(&mut self, log: &PartitionLog) {
+        if let Ok(key) = log.partition_key() {
+            self.manager.time_out_operations(key);
+        }
+    }
+
     /// Handles `DeleteRecords`. One
     /// [`DeleteRecordsResponse`](super::ReplicationEffect::DeleteRecordsResponse) follows.
     ///

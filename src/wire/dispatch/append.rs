@@ -21,7 +21,7 @@ use crate::topic::{TopicId, TopicPartition};
 #[cfg(feature = "cluster")]
 use crate::{
     broker::Replication,
-    partition::{Acks, PendingAppend},
+    partition::{Acks, Partition, PendingAppend},
     request_id::RequestId,
     time::Monotonic,
 };
@@ -188,7 +188,7 @@ pub struct PreparedAppend {
     batch: Result<DetachedBatch, LogError>,
     /// `Some` after `begin_replicated`.
     #[cfg(feature = "cluster")]
-    pending: Option<Result<PendingAppend, ErrorCode>>,
+    pending: Option<Result<(PendingAppend, RequestId), ErrorCode>>,
     /// `Some` after `append`.
     progress: Option<Result<Progress, Rejection>>,
 }
@@ -349,7 +349,7 @@ impl PreparedAppend {
         if let Some(appended) = self.appended().filter(|it| !it.epoch.is_current(log)) {
             return epoch_has_ended(appended, log);
         }
-        let wait = self.uncommitted(log).map(|appended| {
+        let wait = self.uncommitted(log, false).map(|appended| {
             let (id, partition) = (self.call.id.next_step(), self.partition().clone());
             // As in Kafka, only `acks=all` has a timeout. A producer with `acks=1` has no reason to
             // set one, and would store its records again after each.
@@ -435,8 +435,8 @@ impl PreparedAppend {
     }
 
     /// The appended batch, if the response has to wait for the high watermark.
-    fn uncommitted(&self, log: &PartitionLog) -> Option<&Appended> {
-        let waits = self.call.acks == -1 || self.call.acks == 1 && log.is_queued();
+    fn uncommitted(&self, log: &PartitionLog, awaits_sync: bool) -> Option<&Appended> {
+        let waits = awaits_sync || self.call.acks == -1 || self.call.acks == 1 && log.is_queued();
         self.appended().filter(|it| waits && it.offsets.end > log.high_watermark())
     }
 
@@ -486,7 +486,7 @@ impl PreparedAppend {
     ) {
         let AppendCall { topic_id, acks, timeout_ms, .. } = self.call;
         let acks = if acks == -1 { Acks::All { request, timeout_ms } } else { Acks::Leader };
-        self.pending = Some(replication.begin_produce(log, topic_id, acks));
+        self.pending = Some(replication.begin_produce(log, topic_id, acks).map(|it| (it, request)));
     }
 
     /// Reports the append to `replication`, whose effects the host polls afterwards. Returns the
@@ -504,14 +504,21 @@ impl PreparedAppend {
         if let Err(code) = check_log(log, self.partition(), true) {
             return (code.into(), false);
         }
+        // No replica has the batch, so even `acks=1` must not be acknowledged before the sync.
+        let awaits_sync = replication.partition(log).is_some_and(Partition::awaits_sync);
         if let Some(Ok(Progress::Appended(appended))) = &self.progress {
-            let pending = self.pending.take().and_then(Result::ok);
+            let pending = self.pending.take().and_then(Result::ok).map(|(mut pending, request)| {
+                if awaits_sync {
+                    pending.await_commit(request);
+                }
+                pending
+            });
             // This fails if the partition was closed while the batch was stored.
             if pending.is_none_or(|it| replication.appended(it, log, appended, now).is_err()) {
                 self.progress = Some(Err(LogError::NotLeader.into()));
             }
         }
-        let waits = self.uncommitted(log).is_some();
+        let waits = self.uncommitted(log, awaits_sync).is_some();
         (self.into_reply(log, waits.then_some(Wait::Replication)), waits)
     }
 }

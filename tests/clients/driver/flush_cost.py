@@ -2,6 +2,7 @@
 
 librdkafka's producers send records of 1 kB with `acks=all`, each from a process of its own. Each run has a new broker
 and directory. The two configs take turns, and the script prints the medians of the rounds as a table.
+For the rows of a slow disk, a preloaded library delays each sync. That needs Linux and `cc`.
 """
 
 import argparse
@@ -11,6 +12,7 @@ import subprocess
 import time
 from pathlib import Path
 from statistics import median
+from unittest.mock import patch
 
 from broker import NO_FLUSHES, Broker
 from kinds import CONFLUENT, HERE, WORK
@@ -18,6 +20,7 @@ from programs import build, limit
 
 RUN_SECONDS = 1800
 DIRECTORY = WORK / "flush-cost"
+SLOW_SYNC_MS = 20
 # The name, the number of producers, the number of partitions, and the mode of `timed_producers.py`.
 LOADS = (
     ("one, with its default batching", 1, 1, "batch"),
@@ -26,6 +29,7 @@ LOADS = (
     ("eight that wait for each record", 8, 1, "wait"),
     ("eight that wait for each record", 8, 12, "wait"),
 )
+SLOW_LOADS = (LOADS[1], LOADS[3])
 
 
 def sync_ms() -> float:
@@ -38,6 +42,14 @@ def sync_ms() -> float:
             os.fsync(file.fileno())
             times.append(time.perf_counter() - start)
     return 1000 * median(times)
+
+
+def slow_disk() -> dict[str, str]:
+    """The environment in which each sync of a program is delayed."""
+    library, source = DIRECTORY / "slow_sync.so", Path(__file__).with_name("slow_sync.c")
+    flags = "-O2", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", f"-DSYNC_MS={SLOW_SYNC_MS}"
+    subprocess.run(["cc", *flags, "-o", library, source], check=True)
+    return {"LD_PRELOAD": str(library)}
 
 
 def main() -> None:
@@ -54,9 +66,11 @@ def main() -> None:
     shutil.rmtree(DIRECTORY, ignore_errors=True)
     DIRECTORY.mkdir(parents=True)
 
-    def rate(producers: int, partitions: int, mode: str, *flags: str) -> float:
+    def rate(disk: dict[str, str], producers: int, partitions: int, mode: str, *flags: str) -> float:
         data = DIRECTORY / "data"
-        broker = Broker(program, DIRECTORY / "broker.log", f"--data-dir={data}", f"--topic=load:{partitions}", *flags)
+        flags = f"--data-dir={data}", f"--topic=load:{partitions}", *flags
+        with patch.dict(os.environ, disk):
+            broker = Broker(program, DIRECTORY / "broker.log", *flags)
         words = HERE / "python" / "timed_producers.py", broker.address, producers, partitions, mode, options.seconds
         printed = subprocess.check_output([*python, *map(str, words)], text=True)
         broker.crash()
@@ -66,11 +80,13 @@ def main() -> None:
     print(f"A sync takes {sync_ms():.2f} ms.\n")
     print("| producers | partitions | records a second | without the sync | share that is left |")
     print("| --- | --- | --- | --- | --- |")
-    for name, producers, partitions, mode in LOADS:
-        load = producers, partitions, mode
-        rounds = [(rate(*load), rate(*load, NO_FLUSHES)) for _ in range(options.rounds)]
-        synced, unsynced = (median(rates) for rates in zip(*rounds, strict=True))
-        print(f"| {name} | {partitions} | {synced:,.0f} | {unsynced:,.0f} | {synced / unsynced:.0%} |", flush=True)
+    for disk, suffix, loads in ({}, "", LOADS), (slow_disk(), f", with syncs of {SLOW_SYNC_MS} ms", SLOW_LOADS):
+        for name, producers, partitions, mode in loads:
+            load = disk, producers, partitions, mode
+            rounds = [(rate(*load), rate(*load, NO_FLUSHES)) for _ in range(options.rounds)]
+            synced, unsynced = (median(rates) for rates in zip(*rounds, strict=True))
+            figures = f"{synced:,.0f} | {unsynced:,.0f} | {synced / unsynced:.0%}"
+            print(f"| {name}{suffix} | {partitions} | {figures} |", flush=True)
 
 
 if __name__ == "__main__":

@@ -41,6 +41,12 @@ pub(super) fn reply(
     }))
 }
 
+/// Encodes a response that has its throttle time already.
+pub(super) fn encode_throttled(request: Preamble, response: &ResponseKind) -> RequestOutcome {
+    let mut bytes = BytesMut::new();
+    frame(encode_response(request, response, &mut bytes).map(|()| vec![bytes.freeze()]))
+}
+
 /// Encodes a `Fetch` response. Its records are not copied: the frame shares their bytes with the
 /// logs.
 pub(super) fn encode_fetch(outcome: &FetchOutcome) -> RequestOutcome {

@@ -101,6 +101,10 @@ impl Handler for Broker {
                 working_memory.take().map(|reservation| (reservation, decoded_bytes));
             let outcome = super::route(self, peer, frame).await;
             working_memory = peer.working_memory.take().map(|(reservation, _)| reservation);
+            if let RequestOutcome::Deferred(_) = outcome {
+                // It has only error codes and offsets, so this covers it.
+                peer.response_memory = working_memory.take();
+            }
             outcome
         } else {
             // `JoinGroup` and `SyncGroup` wait for the group's other members, and `ShareFetch` for
@@ -147,7 +151,7 @@ impl Handler for Broker {
 /// Handles a [query](query_permits). Only one of its kind runs at a time. If no memory can be
 /// reserved for the response, the response is dropped, and rebuilt once memory is reserved.
 ///
-/// An `OffsetFetch` for stable offsets waits for replication, and a `StreamsGroupDescribe` for the
+/// An `OffsetFetch` for stable offsets waits for a commit, and a `StreamsGroupDescribe` for the
 /// topic of topology descriptions. A `Metadata` request that creates a topic waits for the disk.
 /// They must not block other queries meanwhile.
 async fn handle_query(
@@ -157,9 +161,8 @@ async fn handle_query(
     permits: &Arc<MemoryPool>,
 ) -> RequestOutcome {
     let arrived = Instant::now();
-    let may_wait = api_key(frame) == Some(ApiKey::Metadata)
-        || broker.metadata_source.controller().is_some()
-            && (api_key(frame) == Some(ApiKey::OffsetFetch) || is_streams_describe(frame));
+    let may_wait = matches!(api_key(frame), Some(ApiKey::Metadata | ApiKey::OffsetFetch))
+        || is_streams_describe(frame);
     loop {
         // A request that already holds memory for its response queues as the newest waiter, which
         // has every other turn.

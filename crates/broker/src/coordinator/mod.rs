@@ -55,14 +55,18 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::sync::oneshot::Receiver;
+use tokio::time::timeout;
 use transactions::TransactionShardState;
 
 /// The subdirectory of the data directory in which the plugin stores topology descriptions.
 const TOPOLOGY_DESCRIPTIONS_DIR: &str = "topology-descriptions";
 /// How many requests may collect topology descriptions at a time.
 const MAX_DESCRIPTION_READS: usize = 4;
+/// How long a response waits for the markers of its transaction, which a full disk may refuse.
+const MAX_MARKER_WAIT: Duration = Duration::from_secs(1);
 
 /// The coordinators of this broker.
 #[derive(Debug)]
@@ -220,6 +224,25 @@ impl Coordinators {
         let partitions = topics.coordinator_partition_count(CoordinatorType::Transaction);
         let context = self.transactions.get(partition_of(transactional_id, partitions));
         context.is_ok_and(|shard| shard.with(|it| it.is_ongoing(transactional_id)) == Some(true))
+    }
+
+    /// Waits for the fsyncs that complete an ending transaction. A client that got its response before
+    /// them would get `CONCURRENT_TRANSACTIONS` next, and back off for far longer than they take.
+    pub(crate) async fn await_markers(&self, transactional_id: &str) {
+        let count = self.cache.topics().coordinator_partition_count(CoordinatorType::Transaction);
+        let Ok(context) = self.transactions.get(partition_of(transactional_id, count)) else {
+            return;
+        };
+        let completed = async {
+            loop {
+                let polled = context.polled.notified();
+                if context.with(|it| it.is_ending(transactional_id)) != Some(true) {
+                    return;
+                }
+                polled.await;
+            }
+        };
+        let _ = timeout(MAX_MARKER_WAIT, completed).await;
     }
 
     /// The number of transactional ids, and the number of ongoing or completing transactions.

@@ -3,8 +3,8 @@
 //!
 //! A coordinator runs under a mutex, on whichever task has input for it: a request, a metadata
 //! update, or the coordinator's background task, which handles deadlines and high watermark
-//! changes. The same task then polls the coordinator. So with a single replica, a write is
-//! committed and its response is ready when the call returns.
+//! changes. The same task then polls the coordinator. So with a single replica, a write that
+//! awaits no fsync is committed and its response is ready when the call returns.
 //!
 //! A coordinator's mutex is locked before its partition's mutex, and never together with the mutex
 //! of another coordinator.
@@ -97,6 +97,8 @@ pub(super) struct CoordinatorContext<C: Coordinator> {
     state: Mutex<Option<CoordinatorState<C>>>,
     /// Wakes the coordinator's task on an earlier deadline or on resignation.
     wakeup: Notify,
+    /// Wakes all that wait for a state of the coordinator, after each poll.
+    pub(super) polled: Notify,
 }
 
 #[derive(Debug)]
@@ -149,6 +151,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
             partition: Arc::clone(partition),
             state: Mutex::new(Some(state)),
             wakeup: Notify::new(),
+            polled: Notify::new(),
         });
         let previous =
             lock(&self.coordinators).elected(partition_index, epoch, Arc::clone(&context));
@@ -271,16 +274,25 @@ impl<C: Coordinator> CoordinatorContext<C> {
                 );
             }
         }
-        while let Some(delay) = self.next_delay() {
+        // All writes from before this time have had their fsyncs.
+        let mut synced_at = None;
+        while let Some((deadline, delay)) = self.next_deadline() {
             tokio::select! {
                 () = self.wakeup.notified() => {}
                 () = self.partition.changed() => self.update(Priority::Cleanup, |_| {}),
                 // One deadline per iteration, so that many expirations do not starve requests.
                 // Timeouts end sessions and transactions even when storage is full.
-                () = wait(delay) => self.update(Priority::Cleanup, |coordinator| {
-                    coordinator.before_call();
-                    coordinator.with_env(Shard::handle_timeout);
-                }),
+                () = wait(delay) => if deadline <= synced_at {
+                    self.update(Priority::Cleanup, |coordinator| {
+                        coordinator.before_call();
+                        coordinator.with_env(Shard::handle_timeout);
+                    });
+                } else {
+                    // The deadline may be that of a write, which a slow fsync must not time out.
+                    synced_at = Some(self.clock.monotonic());
+                    self.partition.synced().await;
+                    self.update(Priority::Cleanup, |_| {});
+                },
             }
         }
         // This task may have consumed a notification meant for the partition's next coordinator.
@@ -291,14 +303,14 @@ impl<C: Coordinator> CoordinatorContext<C> {
         }
     }
 
-    /// The time until the next deadline, or `None` if the coordinator has resigned.
-    fn next_delay(&self) -> Option<Duration> {
+    /// The next deadline and the time until then, or `None` if the coordinator has resigned.
+    fn next_deadline(&self) -> Option<(Option<Monotonic>, Duration)> {
         let mut state = lock(&self.state);
         let state = state.as_mut()?;
         state.wakes_at = state.coordinator.shard().next_deadline();
         let ms =
             state.wakes_at.map(|at| at.millis_since(self.clock.monotonic()).max(0).unsigned_abs());
-        Some(ms.map_or(Duration::MAX, Duration::from_millis))
+        Some((state.wakes_at, ms.map_or(Duration::MAX, Duration::from_millis)))
     }
 
     fn needs_load(&self) -> bool {
@@ -414,6 +426,7 @@ impl<C: Coordinator> CoordinatorContext<C> {
             state.wakes_at = deadline;
             self.wakeup.notify_one();
         }
+        self.polled.notify_waiters();
         outputs
     }
 }

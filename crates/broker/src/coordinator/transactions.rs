@@ -51,6 +51,12 @@ impl TransactionShardState {
         entry.is_ok_and(|entry| entry.values.state == TransactionState::Ongoing)
     }
 
+    pub(super) fn is_ending(&self, transactional_id: &str) -> bool {
+        use TransactionState::{PrepareAbort, PrepareCommit};
+        let entry = self.shard.as_ref().describe(transactional_id);
+        entry.is_ok_and(|entry| matches!(entry.values.state, PrepareCommit | PrepareAbort))
+    }
+
     /// The coordinator warns from the same point on, but cannot name the option.
     fn warn_if_nearly_full(&self) {
         let (bytes, room) = (self.stats().bytes, self.bytes_max / 4 * 3);

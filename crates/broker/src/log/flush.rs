@@ -105,6 +105,7 @@ impl Log {
         if !local.files.as_ref().is_some_and(|files| files.has_changed) {
             return Ok(());
         }
+        local.flush_awaited()?;
         local.catch_up(Priority::Cleanup)?;
         let Some(active) = local.segments.active().cloned() else { return Ok(()) };
         let completed = local

@@ -7,36 +7,60 @@ use crate::sync::lock;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::log::SegmentFile;
 use kafka_coordination::producer::BatchHeader;
+use std::fs::File;
 use std::io;
 use std::path::PathBuf;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 /// Applies `flush.ms`. The log is not locked meanwhile.
 pub(crate) fn flush_if_overdue(log: &Mutex<Log>) -> io::Result<()> {
-    let mut locked = lock(log);
+    let locked = lock(log);
     if locked.flush_deadline().is_none_or(|deadline| Instant::now() < deadline) {
         return Ok(());
     }
+    flush_unlocked(log, locked, None).1.map(drop)
+}
+
+/// Unlocks the log, fsyncs the batches that it has now, and locks it again. Returns their end, unless
+/// the fsync has to be repeated.
+pub(super) fn flush_unlocked<'a>(
+    log: &'a Mutex<Log>,
+    mut locked: MutexGuard<'a, Log>,
+    active: Option<&(Arc<File>, PathBuf)>,
+) -> (MutexGuard<'a, Log>, io::Result<Option<i64>>) {
     let local = &mut locked.local;
     let (paths, end, generation) =
         (local.unflushed_batches(), local.end(), local.segments.generation);
     let since = local.files.as_mut().and_then(|files| files.unflushed_since.take());
     drop(locked);
 
-    let synced = paths.iter().try_for_each(|path| disk::sync(path));
-    let local = &mut lock(log).local;
-    let Some(files) = &mut local.files else { return Ok(()) };
-    // No later fsync could prove anything, so the flush is not repeated.
-    disk::check_not_failed()?;
+    let synced = sync_all(&paths, active);
+    let mut locked = lock(log);
+    let local = &mut locked.local;
+    let Some(files) = &mut local.files else { return (locked, Ok(None)) };
+    // No later fsync could prove anything, so the flush is not repeated. An append's fsync of the same
+    // file may have got the error, and has recorded it before it unlocked the log.
+    if let Err(error) = disk::check_not_failed() {
+        return (locked, Err(error));
+    }
     // After a truncation or a compaction, `end` or the paths may be those of other batches.
-    if synced.is_ok() && local.segments.generation == generation {
+    let is_flushed = synced.is_ok() && local.segments.generation == generation;
+    if is_flushed {
         files.flushed_offset = files.flushed_offset.max(end);
         files.is_name_synced = true;
     } else {
-        files.unflushed_since = since;
+        files.unflushed_since = since.or(files.unflushed_since);
     }
-    synced
+    (locked, synced.map(|()| is_flushed.then_some(end)))
+}
+
+/// The `active` file is open already, so its fsync needs no further file descriptor.
+fn sync_all(paths: &[PathBuf], active: Option<&(Arc<File>, PathBuf)>) -> io::Result<()> {
+    paths.iter().try_for_each(|path| match active {
+        Some((file, active)) if active == path => disk::sync_file(file, path),
+        _ => disk::sync(path),
+    })
 }
 
 impl Log {
@@ -53,12 +77,14 @@ impl Log {
 }
 
 impl LocalLog {
-    /// Applies `flush.messages` to the batch that was just written, and that ends at `end`. The log
-    /// stays locked, so that no reader sees a record that a power failure can still take. After an
-    /// error the batch is removed.
+    /// Applies `flush.messages` to the batch that was just written, and that ends at `end`. A single node
+    /// leaves the fsync [for later](super::shared_sync). A member's log stays locked, so that no reader
+    /// sees a record that a power failure can still take. After an error the batch is removed.
     pub(super) fn flush_appended(&mut self, end: i64) -> io::Result<()> {
         let Some(files) = &mut self.files else { return Ok(()) };
-        let (unflushed, interval) = (end - files.flushed_until(), self.config.flush_interval);
+        // The batch is not committed before those that await an fsync have had it.
+        let flushed = files.flushed_until().max(self.awaited.end);
+        let (unflushed, interval) = (end - flushed, self.config.flush_interval);
         if unflushed < self.config.flush_messages && interval != Some(Duration::ZERO) {
             if files.unflushed_since.is_none() {
                 files.unflushed_since = Some(Instant::now());
@@ -66,6 +92,10 @@ impl LocalLog {
                     self.resources.wakeups.flush.notify_one();
                 }
             }
+            return Ok(());
+        }
+        if !self.resources.is_replicated {
+            self.await_sync(end);
             return Ok(());
         }
         let synced = self.sync_batches();
@@ -87,19 +117,20 @@ impl LocalLog {
     /// next records would be acknowledged as duplicates, and lost.
     pub(super) fn refusal(&self, header: &BatchHeader, code: ErrorCode) -> ErrorCode {
         let has_sequences = header.base_sequence >= 0 && !self.resources.is_internal;
-        let is_doubtful = self.files.as_ref().is_some_and(|files| files.has_doubtful_batch);
+        let is_doubtful = self.files.as_ref().is_some_and(|files| files.has_doubtful_batch)
+            || !self.awaited.is_empty() && disk::has_failed();
         if has_sequences && is_doubtful { ErrorCode::RequestTimedOut } else { code }
     }
 
-    fn sync_batches(&self) -> io::Result<()> {
+    /// The active `.log` file, if it is open.
+    pub(super) fn active_file(&self) -> Option<(Arc<File>, PathBuf)> {
         let base = self.segments.active_base();
-        let active = self.segments.path(base, SegmentFile::Log);
-        for path in self.unflushed_batches() {
-            match self.segments.open_file(base, SegmentFile::Log) {
-                Some(file) if active.as_ref() == Some(&path) => disk::sync_file(file, &path)?,
-                _ => disk::sync(&path)?,
-            }
-        }
+        let file = self.segments.open_file(base, SegmentFile::Log)?;
+        Some((Arc::clone(file), self.segments.path(base, SegmentFile::Log)?))
+    }
+
+    pub(super) fn sync_batches(&self) -> io::Result<()> {
+        sync_all(&self.unflushed_batches(), self.active_file().as_ref())?;
         // Another thread's fsync of the same file may have got the error.
         disk::check_not_failed()
     }

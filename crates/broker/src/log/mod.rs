@@ -9,6 +9,7 @@
 //! | [`permit`] | the limit on the responses that wait for the disk |
 //! | [`files`] | the folder, and the queue of its renames and deletions |
 //! | [`local`], [`flush`], [`flush_interval`] | appends and rolls; what is fsynced, and when |
+//! | [`shared_sync`] | the batches of a single node that await an fsync |
 //! | [`follower`] | the `LogStorage` trait: a follower's appends and truncations, and the replay |
 //! | [`retention`], [`compaction`] | removing records; replacing a log with a copy of the leader's |
 //! | [`listing`], [`scan`], [`recovery`] | opening a folder |
@@ -35,6 +36,7 @@ mod recovery;
 mod retention;
 mod scan;
 mod segments;
+mod shared_sync;
 mod sizes;
 mod snapshots;
 mod space;
@@ -51,6 +53,7 @@ pub(crate) use manager::{LogManager, Replica};
 pub(crate) use permit::{DISK_PERMITS, DiskPermit};
 pub(crate) use reader::{find_timestamp, read_blocking};
 pub(crate) use recovery::{LastShutdown, RecoveryStats, VerifiedLog};
+pub(crate) use shared_sync::sync_awaited;
 pub(crate) use sizes::Positions;
 pub(crate) use space::{LogResources, storage_error};
 

@@ -100,7 +100,7 @@ impl Reader<'_> {
             _ => ReadMode::Cached,
         };
         let handle = match (active, &mut self.open) {
-            (Some(active), _) => active,
+            (Some(active), _) => &**active,
             (None, Some((open_key, open))) if *open_key == key => open,
             (None, open) => {
                 let Some(path) = segments.path(base, file) else { return Ok(Vec::new()) };

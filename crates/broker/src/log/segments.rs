@@ -72,7 +72,7 @@ pub(super) struct Segments {
     tails: HashMap<(i64, SegmentFile), Arc<Tail>>,
     tail_bytes: usize,
     /// The active `.log` file, and its share of the limit on open files.
-    active_file: Option<(File, Allocation)>,
+    active_file: Option<(Arc<File>, Allocation)>,
     /// Until a log is recovered, the segments whose `.log` file has another extension, with that.
     pub(super) unrenamed: Vec<(i64, &'static str)>,
     /// The segments whose [rebuilt indexes](super::indexes) are only in memory.
@@ -145,7 +145,7 @@ impl Segments {
         self.tails.get(&(base, file)).map(AsRef::as_ref)
     }
 
-    pub(super) fn open_file(&self, base: i64, file: SegmentFile) -> Option<&File> {
+    pub(super) fn open_file(&self, base: i64, file: SegmentFile) -> Option<&Arc<File>> {
         let is_active = file == SegmentFile::Log && base == self.active_base();
         self.active_file.as_ref().filter(|_| is_active).map(|(file, _)| file)
     }
@@ -245,7 +245,7 @@ impl Segments {
         } else {
             let mut share = Allocation::of(open_files);
             share.set(1);
-            (disk::open_at_end(&path(), active.size_bytes).map_err(named)?, share)
+            (disk::open_at_end(&path(), active.size_bytes).map_err(named)?.into(), share)
         };
         disk::append_to(&file, active.size_bytes, parts).map_err(named)?;
         self.active_file = Some((file, share)).filter(|_| open_files.used() <= open_files.max());

@@ -31,6 +31,9 @@ impl LocalLog {
         self.check_open()?;
         self.snapshots.bytes_since_last = 0;
         let is_due = offset > 0 && !self.snapshots.offsets.contains(&offset);
+        if is_due {
+            self.flush_awaited()?;
+        }
         let Some(files) = self.files.as_mut().filter(|_| is_due) else { return Ok(()) };
         files.has_changed = true;
         files.catch_up(priority)?;

@@ -16,6 +16,7 @@ pub(crate) mod frame;
 mod listeners;
 pub(crate) mod lookup;
 pub(crate) mod memory_pool;
+mod pipeline;
 mod reconfiguration;
 #[path = "../../../quorum/src/net/route.rs"]
 pub(crate) mod route;
@@ -35,13 +36,14 @@ use frame::{IncomingFrame, MAX_REQUEST_BYTES};
 use kafka_coordination::wire::dispatch::RequestOrder;
 pub(crate) use listeners::{Connector, Listener, Listeners, address, protocol_name};
 use memory_pool::{MemoryPool, Reservation};
+pub(crate) use pipeline::Deferred;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 pub(crate) use stream::Stream;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::task::yield_now;
 use tokio::time::timeout;
@@ -72,6 +74,9 @@ pub(crate) struct Network {
     /// The working memory of requests that are being handled or wait for records.
     pub(crate) working_memory: Arc<MemoryPool>,
     pub(crate) responses: Arc<MemoryPool>,
+    /// The requests that wait for an fsync while their connections are read further. It is a pool of
+    /// its own, so that a slow log does not keep other requests from being handled.
+    pub(crate) pipelined: Arc<MemoryPool>,
     /// One permit for each produced batch that may be in a codec concurrently.
     pub(crate) decompression_permits: Semaphore,
     /// One permit for each response whose records may be read from the disk concurrently.
@@ -103,6 +108,7 @@ impl Network {
             requests: pool(),
             working_memory: pool(),
             responses: pool(),
+            pipelined: pool(),
             decompression_permits: Semaphore::new(limits.decompression_permits()),
             disk_permits: Semaphore::new(DISK_PERMITS),
             queries: MemoryPool::new(QUERY_PERMIT, 0),
@@ -118,7 +124,10 @@ impl Network {
     }
 
     /// Reads the next request; `None` when the peer has closed the connection.
-    async fn read(&self, stream: &mut Stream) -> io::Result<Option<(Bytes, Reservation)>> {
+    async fn read(
+        &self,
+        stream: &mut (impl AsyncRead + Unpin),
+    ) -> io::Result<Option<(Bytes, Reservation)>> {
         let incoming =
             timeout(IDLE_TIMEOUT, IncomingFrame::begin(stream, MAX_REQUEST_BYTES)).await??;
         let Some(mut frame) = incoming else { return Ok(None) };
@@ -136,7 +145,11 @@ impl Network {
 }
 
 /// Sends a response.
-async fn write(stream: &mut Stream, mut frame: Frame, reservation: Reservation) -> io::Result<()> {
+async fn write(
+    stream: &mut (impl AsyncWrite + Unpin),
+    mut frame: Frame,
+    reservation: Reservation,
+) -> io::Result<()> {
     let mut transfer = Transfer::begin(reservation);
     while frame.has_remaining() {
         if transfer.step(stream.write_buf(&mut frame)).await? == 0 {
@@ -146,10 +159,7 @@ async fn write(stream: &mut Stream, mut frame: Frame, reservation: Reservation) 
             yield_now().await;
         }
     }
-    if matches!(stream, Stream::Tls(_)) {
-        transfer.step(async { stream.flush().await.map(|()| 0) }).await?;
-    }
-    Ok(())
+    transfer.step(async { stream.flush().await.map(|()| 0) }).await.map(drop)
 }
 
 impl Transfer {

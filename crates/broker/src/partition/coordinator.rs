@@ -1,7 +1,7 @@
 //! A coordinator's access to its partition: loading, appending, and change notifications.
 
 use super::Partition;
-use crate::log::{StoreBatch, read_blocking};
+use crate::log::{StoreBatch, read_blocking, storage_error};
 use crate::storage::Priority;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::{Decompress, LogError, PartitionLog};
@@ -15,7 +15,7 @@ const LOAD_BUFFER_BYTES: usize = 1 << 20;
 impl Partition {
     /// Polls a coordinator's shard, and appends its writes with this priority. Polls again while
     /// those appends advance the high watermark, so with a single replica the writes complete
-    /// within the call. It sees the high watermark of the last [`with_log`](Self::with_log).
+    /// within the call, unless they await an fsync. It sees the high watermark of the last [`with_log`](Self::with_log).
     pub(crate) fn poll<T>(
         &self,
         priority: Priority,
@@ -25,8 +25,10 @@ impl Partition {
         loop {
             let end_offset = log.state.end_offset();
             let output = log.write(priority, self.replicas.timestamp(), &mut poll);
-            let has_changed = log.state.end_offset() > end_offset
-                && self.replicas.sync_replication(self.id, &mut log.state);
+            let has_changed = log.state.end_offset() > end_offset && {
+                self.hold_until_synced(&mut log);
+                self.replicas.sync_replication(self.id, &mut log.state)
+            };
             if output.is_some() || !has_changed {
                 return output;
             }
@@ -83,7 +85,10 @@ impl Partition {
         let records = records.iter().map(|(key, value)| (*key, Some(*value)));
         let batch = encode_records(header, records).map_err(|error| error.code())?;
         log.import(&batch, now)?;
+        self.hold_until_synced(&mut log);
         self.replicas.sync_replication(self.id, &mut log.state);
-        Ok(())
+        drop(log);
+        // The caller deletes the other copy.
+        self.sync().map_err(|error| storage_error(&error))
     }
 }

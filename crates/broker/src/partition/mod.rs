@@ -12,6 +12,7 @@
 //! | [`refetch`] | replacing a follower's log with a copy of the leader's |
 //! | [`retention`] | moving the log start offset, and compaction |
 //! | [`share`] | reads for share groups |
+//! | [`syncs`] | the fsyncs that the appends of a single node share |
 //! | [`replicas`] | the `Replication` state machine, its effects and its deadlines |
 
 mod coordinator;
@@ -20,12 +21,13 @@ mod refetch;
 mod replicas;
 mod retention;
 mod share;
+mod syncs;
 
 #[cfg(test)]
 pub(crate) use refetch::LogCopy;
 pub(crate) use replicas::{Replicas, ReplicationWait};
 
-use crate::log::{DiskPermit, Log, Positions, read_blocking};
+use crate::log::{DiskPermit, Log, Positions, read_blocking, storage_error};
 use crate::storage::Priority;
 use crate::sync::{lock, try_lock};
 use bytes::Bytes;
@@ -38,8 +40,8 @@ use kafka_coordination::wire::dispatch::{
 };
 use kafka_coordination::{ErrorCode, OffsetAndEpoch, Timestamp, TopicIdPartition, TopicName};
 use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use tokio::sync::Notify;
 use tracing::error;
 
@@ -57,6 +59,12 @@ pub(crate) struct Partition {
     /// Held during a compaction, which changes files while the log is not locked. Lock it before
     /// the log.
     compacting: Mutex<()>,
+    /// Held during a shared fsync. Lock it before the log.
+    syncing: Mutex<()>,
+    /// Changes only while the log is locked.
+    has_sync_task: AtomicBool,
+    sync_ended: Notify,
+    this: Weak<Self>,
     replicas: Arc<Replicas>,
     /// Wakes the partition's coordinator.
     changed: Notify,
@@ -70,7 +78,7 @@ pub(crate) struct AppendResult {
     pub(crate) appended: Option<Appended>,
     /// The size of the batch as it is stored, if this call has stored it.
     pub(crate) bytes: usize,
-    /// `Some` if the response waits for the followers.
+    /// `Some` if the response waits for the followers, or for an fsync.
     pub(crate) replication_wait: Option<ReplicationWait>,
 }
 
@@ -78,9 +86,19 @@ impl Partition {
     /// Creates a replica that is neither leader nor follower until it is [opened](Self::open).
     pub(crate) fn new(id: TopicIdPartition, log: Log, replicas: &Arc<Replicas>) -> Arc<Self> {
         let (topic, replicas) = (log.state.partition().topic.clone(), Arc::clone(replicas));
-        let size = log.size().into();
-        let (log, compacting) = (Mutex::new(log), Mutex::default());
-        Arc::new(Self { id, topic, log, size, compacting, replicas, changed: Notify::new() })
+        Arc::new_cyclic(|this| Self {
+            id,
+            topic,
+            size: log.size().into(),
+            log: Mutex::new(log),
+            compacting: Mutex::default(),
+            syncing: Mutex::default(),
+            has_sync_task: AtomicBool::new(false),
+            sync_ended: Notify::new(),
+            this: Weak::clone(this),
+            replicas,
+            changed: Notify::new(),
+        })
     }
 
     /// Locks the log. Its high watermark may lag the high watermark in `Replicas`.
@@ -158,7 +176,10 @@ impl Partition {
         let appended =
             log.write(Priority::Normal, now, |state, store| append.append(state, now, store));
         let bytes = log.size().saturating_sub(size_before);
+        self.hold_until_synced(&mut log);
         let (reply, replication_wait) = self.replicas.produced(append, request, &mut log.state);
+        // A duplicate may repeat a batch whose fsync has failed.
+        self.fail_if_abandoned(&log);
         if appended.is_some() {
             self.enforce_retention_bytes(&mut log);
         }
@@ -174,6 +195,7 @@ impl Partition {
         let pending = self.replicas.begin_marker(&log.state, MARKER_TIMEOUT_MS)?;
         let appended = log
             .write(Priority::Normal, now, |state, store| state.append_marker(marker, now, store))?;
+        self.hold_until_synced(&mut log);
         let replication_wait = self.replicas.marker_appended(pending, &mut log.state, &appended);
         self.enforce_retention_bytes(&mut log);
         Ok(replication_wait)
@@ -240,7 +262,15 @@ impl Partition {
         &self,
         timestamp: Option<Timestamp>,
     ) -> Result<Option<TimestampAndOffset>, ErrorCode> {
-        crate::log::find_timestamp(&self.log, timestamp)
+        let found = crate::log::find_timestamp(&self.log, timestamp)?;
+        // If that record were not committed, the response would say that the log has none.
+        let awaited = self.log().awaited();
+        if timestamp.is_none()
+            && found.zip(awaited).is_some_and(|(it, from)| it.offset >= from.start)
+        {
+            self.sync().map_err(|error| storage_error(&error))?;
+        }
+        Ok(found)
     }
 
     /// Serves one partition of `ListOffsets`.

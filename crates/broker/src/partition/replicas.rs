@@ -2,6 +2,7 @@
 //! requests and change notifications that it emits.
 
 use super::Partition;
+use super::syncs::MAX_CONCURRENT_SYNCS;
 use crate::fetch::Sessions;
 use crate::internal::is_internal;
 use crate::share::SharePartitions;
@@ -9,6 +10,7 @@ use crate::stats::CleanerCounters;
 #[cfg(test)]
 use crate::storage::disk::injection;
 use crate::sync::lock;
+use crate::tasks::Spawner;
 use kafka_coordination::broker::{
     Appended, PartitionChange, PartitionLog, Replication, ReplicationEffect,
 };
@@ -24,7 +26,7 @@ use std::cell::Cell;
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::timeout;
 
 /// The state that all replicas of the broker share. Kafka: `ReplicaManager`.
@@ -41,6 +43,8 @@ pub(crate) struct Replicas {
     pub(crate) needs_refetch: Notify,
     /// Wakes the timer when there is an earlier deadline.
     timer: Notify,
+    pub(super) spawner: Spawner,
+    pub(super) sync_permits: Semaphore,
     clock: SystemClock,
 }
 
@@ -124,6 +128,7 @@ impl Replicas {
     pub(crate) fn new(
         replication: Replication,
         sessions: Sessions,
+        spawner: Spawner,
         clock: SystemClock,
     ) -> Arc<Self> {
         let state = Mutex::new(State {
@@ -144,6 +149,8 @@ impl Replicas {
             has_requests: Notify::new(),
             needs_refetch: Notify::new(),
             timer: Notify::new(),
+            spawner,
+            sync_permits: Semaphore::new(MAX_CONCURRENT_SYNCS),
             clock,
         })
     }
@@ -382,6 +389,11 @@ impl Replicas {
         let mut state = lock(&self.state);
         state.lock_count += 1;
         state
+    }
+
+    /// Keeps all shared fsyncs from starting, until the result is dropped.
+    pub(crate) async fn pause_syncs(&self) -> impl Sized {
+        self.sync_permits.acquire_many(MAX_CONCURRENT_SYNCS.try_into().unwrap()).await.unwrap()
     }
 
     /// How often the state has been locked.

@@ -71,7 +71,16 @@ impl Partition {
     pub(crate) fn reclaim(&self, is_due: fn(&Log) -> bool) -> io::Result<()> {
         let _compacting = lock(&self.compacting);
         let is_due = is_due(&self.log_with_current_hwm());
-        let reclaim = || log::reclaim(&self.log, self.replicas.timestamp()).map(|()| true);
+        let reclaim = || {
+            let awaited = self.log().awaited();
+            log::reclaim(&self.log, self.replicas.timestamp())?;
+            // The cleaner has left out a segment with uncommitted batches, and nothing asks for it again.
+            if awaited.is_some() {
+                self.sync()?;
+                log::reclaim(&self.log, self.replicas.timestamp())?;
+            }
+            Ok(true)
+        };
         if is_due { self.replicas.cleaner.count(reclaim).map(drop) } else { Ok(()) }
     }
 

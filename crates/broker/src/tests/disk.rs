@@ -185,7 +185,8 @@ async fn an_async_worker_changes_no_file() {
 #[tokio::test]
 async fn a_produce_request_leaves_its_worker_once_and_in_memory_never() {
     let directory = Directory::new("handoffs").unwrap();
-    for (args, expected) in [(args(&directory), 1), (Args::default(), 0)] {
+    // The fsync of each log is the work of another task.
+    for (args, expected) in [(args(&directory), 1 + 10), (Args::default(), 0)] {
         let (test_broker, _server) = TestBroker::start(args).await.unwrap();
         let mut client = Client::connect(test_broker.address).await.unwrap();
         let topic = client.create("t", 10).await.unwrap();

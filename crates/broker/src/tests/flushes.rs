@@ -180,9 +180,13 @@ async fn after_a_failed_fsync_appends_are_refused_and_reads_are_served() {
         );
         client.produce(&topic, 0, batch(&[1], 10).unwrap()).await.unwrap();
         injection::schedule(Fault::FsyncIo, 0, 1);
-        for topic in [&topic, &other] {
+        // Only the first batch was written.
+        let doubtful = ErrorCode::RequestTimedOut.code();
+        for (topic, expected) in
+            [(&topic, doubtful), (&topic, KAFKA_STORAGE_ERROR), (&other, KAFKA_STORAGE_ERROR)]
+        {
             let (error, _) = client.produce(topic, 0, batch(&[1], 10).unwrap()).await.unwrap();
-            assert_eq!(error, KAFKA_STORAGE_ERROR);
+            assert_eq!(error, expected);
         }
         let fetched = read_committed_summary(&fetch_committed(&test_broker, &topic).await.unwrap());
         assert!(matches!(fetched, Some((1, true, _))), "{fetched:?}");
@@ -196,11 +200,10 @@ async fn after_a_failed_fsync_appends_are_refused_and_reads_are_served() {
 
 #[tokio::test]
 async fn a_producer_keeps_the_sequences_of_a_batch_that_a_crash_may_keep() {
-    // The write succeeds. If only the next operation fails, the batch is durably removed.
-    for (fault, successes, expected) in [
-        (Fault::FsyncIo, 0, [ErrorCode::RequestTimedOut.code(); 2]),
-        (Fault::NoSpace, 1, [KAFKA_STORAGE_ERROR, 0]),
-    ] {
+    // The write succeeds. If only the next operation fails, the fsync is tried again.
+    for (fault, successes, expected) in
+        [(Fault::FsyncIo, 0, [ErrorCode::RequestTimedOut.code(); 2]), (Fault::NoSpace, 1, [0, 0])]
+    {
         let directory = Directory::new("doubtful-append").unwrap();
         let (_test_broker, mut client) = start(&directory, "").await;
         let topic = client.create("t", 1).await.unwrap();

@@ -29,6 +29,7 @@ mod retention;
 pub(crate) mod security;
 mod share_fetch;
 mod share_state;
+mod shared_syncs;
 mod small_limits;
 mod topics;
 mod transaction_v2;

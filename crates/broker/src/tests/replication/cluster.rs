@@ -41,7 +41,7 @@ pub(super) struct Node {
 }
 
 /// Waits until a condition holds.
-pub(super) async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(crate) async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let waited = timeout(TIMEOUT, async {
         while !condition() {
             sleep(Duration::from_millis(5)).await;

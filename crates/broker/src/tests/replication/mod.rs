@@ -1,7 +1,7 @@
 //! Replication between brokers: acknowledgements, failover, truncation, and the files of a replica.
 
 mod access;
-mod cluster;
+pub(super) mod cluster;
 mod compaction;
 mod coordinators;
 mod costs;

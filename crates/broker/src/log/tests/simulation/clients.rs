@@ -1,14 +1,15 @@
 //! The requests of producers and administrators.
 
 use super::history::{Batch, History};
-use super::node::Node;
+use super::node::{Node, poll_once};
 use super::replica::Replica;
 use super::steps::{POLICIES, TOPICS};
+use super::waits::{Response, Wait};
 use super::world::{Topic, World};
 use crate::config::{ConfigOverrides, TopicConfig};
 use crate::partition::Partition;
 use crate::self_test::client::{self, TestTopic};
-use crate::storage::disk::{self, injection};
+use crate::storage::disk;
 use kafka_coordination::broker::LogValidator;
 use kafka_coordination::{ErrorCode, Timestamp, TopicId};
 use kafka_protocol::messages::DeleteRecordsRequest;
@@ -55,26 +56,63 @@ impl Leader<'_> {
         &self.replica.current.history
     }
 
-    /// Sends a batch with `acks=1`, and returns its offset or the error code.
-    fn send(&self, batch: &Batch) -> Result<i64, i16> {
+    /// Sends a batch with `acks=1`. Returns its offset or the error code, and the response that still
+    /// waits for an fsync.
+    fn send(&self, batch: &Batch) -> (Result<i64, i16>, Option<Response>) {
         let Self { node, partition, now, .. } = self;
+        let base = batch.base();
         if let Some(marker) = batch.marker() {
-            let appended = node.run(|| partition.append_marker(&marker));
-            return appended.map(|_| batch.base()).map_err(ErrorCode::code);
+            return match node.run(|| partition.append_marker(&marker)) {
+                Ok(wait) if self.flushes_appends => {
+                    let response =
+                        async move { wait.wait().await.map(|()| base).map_err(ErrorCode::code) };
+                    (Ok(base), Some(Box::pin(response)))
+                }
+                appended => (appended.map(|_| base).map_err(ErrorCode::code), None),
+            };
         }
         // A request would wait for the transaction coordinator.
         if batch.header.is_transactional {
             let (validator, bytes) = (LogValidator::default(), batch.encode());
             let appended =
                 node.run(|| partition.log().append_uncommitted(&validator, &bytes, *now));
+            partition.hold_until_synced(&mut partition.log());
             partition.with_log(|_| ());
-            return appended.map(|it| it.offsets.start).map_err(|error| error.code().code());
+            return (
+                appended.map(|it| it.offsets.start).map_err(|error| error.code().code()),
+                None,
+            );
         }
         let topic = TestTopic { id: partition.id.topic_id, name: self.name.clone() };
-        let response =
-            node.call(11, &client::produce(&topic, 0, batch.encode().into()).with_acks(1));
-        let response = &response.responses[0].partition_responses[0];
-        if response.error_code == 0 { Ok(response.base_offset) } else { Err(response.error_code) }
+        let end = partition.log().end();
+        let sent = node.send(11, &client::produce(&topic, 0, batch.encode().into()).with_acks(1));
+        let mut response: Response = Box::pin(async {
+            let response = &sent.await.responses[0].partition_responses[0];
+            if response.error_code == 0 {
+                Ok(response.base_offset)
+            } else {
+                Err(response.error_code)
+            }
+        });
+        if let Some(result) = poll_once(&mut response) {
+            return (result, None);
+        }
+        // The response has to confirm this offset.
+        let original = self.history().window(batch.header.producer_id).next();
+        let offset = if partition.log().end() > end { end } else { original.unwrap().base() };
+        (Ok(offset), Some(response))
+    }
+
+    /// Notes what the client will be told, or has been told, of a batch in the log.
+    fn note_stored(&mut self, batch: &Batch, response: Option<Response>) {
+        let offsets = batch.base()..batch.end();
+        match response {
+            Some(response) => self.replica.waits.push(Wait { offsets, response }),
+            None if self.flushes_appends && !batch.header.is_transactional => {
+                self.replica.flushed = self.replica.flushed.max(offsets.end);
+            }
+            None => {}
+        }
     }
 
     /// Whether the log has to have this batch, or still has it. Otherwise it may have forgotten its
@@ -91,19 +129,17 @@ impl Leader<'_> {
         self.note_response(batch, sent);
     }
 
-    fn note_response(self, batch: Batch, sent: Result<i64, i16>) {
-        // Its fsync has failed, and so may have the cut. Without that, nothing tells the next start
-        // that the batch was refused.
-        let is_cut_doubtful = self.node.faults().len() > self.node.earlier_faults + 1
-            || self.node.run(injection::is_killed);
-        if self.flushes_appends && sent.is_err() && is_cut_doubtful {
-            return self.replica.may_return(batch);
-        }
+    fn note_response(
+        mut self,
+        batch: Batch,
+        (sent, response): (Result<i64, i16>, Option<Response>),
+    ) {
         let last = self.history().window(batch.header.producer_id).next();
         // The retry of a forgotten batch is written like a new one. If the disk refuses it, the next
         // batch gets the same error, since these producers do not repeat the retry as real ones do.
         let after_gap = [
             ErrorCode::OutOfOrderSequenceNumber,
+            ErrorCode::NotEnoughReplicas,
             ErrorCode::KafkaStorageError,
             ErrorCode::RequestTimedOut,
         ];
@@ -118,10 +154,12 @@ impl Leader<'_> {
         if let Some(offset) = self.node.expect_ok(sent) {
             assert!(offset == batch.base(), "8, a new batch is taken for a retry: offset {offset}");
             let (mut history, end) = (self.history().clone(), batch.end());
+            self.note_stored(&batch, response);
             history.push(batch);
             self.replica.appended(history, end);
             if self.flushes_appends {
-                self.replica.flushed = end;
+                // A start commits the batches that it finds.
+                self.replica.current.high_watermark = end;
             }
         }
     }
@@ -165,12 +203,16 @@ impl World {
     }
 
     pub(super) fn retry(&mut self, topic: usize, producer: i64) {
-        let Some(leader) = self.leader(topic) else { return };
+        let Some(mut leader) = self.leader(topic) else { return };
         let Some(last) = leader.history().window(producer).next().cloned() else { return };
         let retry = leader.history().next_retry(&leader.partition.log(), &last, leader.now);
         let (had_last, sent) = (leader.has(&last), leader.send(&retry));
-        if sent != Ok(last.base()) {
-            assert!(!had_last, "8, a retry is no duplicate: {sent:?}");
+        let is_doubtful =
+            leader.refuses_appends && sent.0 == Err(ErrorCode::RequestTimedOut.code());
+        if sent.0 == Ok(last.base()) {
+            leader.note_stored(&last, sent.1);
+        } else if !is_doubtful {
+            assert!(!had_last, "8, a retry is no duplicate: {:?}", sent.0);
             leader.note_response(retry, sent);
         }
     }

@@ -5,21 +5,22 @@
 //!
 //! 1. A start succeeds after any fault, with no file repaired. A refused start has changed no file.
 //! 2. A kill loses no batch. A power failure loses none below the stored recovery point, and none
-//!    after a clean shutdown. It loses none that a single node with its defaults has acknowledged.
+//!    after a clean shutdown. It loses none that a single node with its defaults has acknowledged,
+//!    or has let a consumer read. Its requests are pipelined, and share their fsyncs.
 //! 3. A log is a prefix of what was written, less what retention and compaction may remove. A
 //!    replica in the ISR has all committed records.
 //! 4. Once a record is appended after a truncation, no removed batch, epoch or producer returns.
 //! 5. A follower skips no batch of its leader, catches up, and then has the same history.
 //! 6. Producers, epochs, the last stable offset and the indexes are those of that history.
 //! 7. Each key has its latest committed value, and `read_committed` gets no aborted record.
-//! 8. A retry is a duplicate. No producer id is issued twice. A refused append never appears,
-//!    unless both its fsync and its removal have failed.
+//! 8. A retry is a duplicate. No producer id is issued twice. A refused append never appears.
 //! 9. A confirmed `DeleteRecords` holds. A recreated topic has nothing of the old one.
 //! 10. Beside `.kafka_cleanshutdown` there is nothing to repair. A failed disk never gets that file.
 //! 11. Only a fault fails an operation, and a flush leaves no temporary file.
 //! 12. An elected replica, also one outside the ISR, has each live record that Kafka's would have.
 //! 13. Invariants 6 and 7 may fail while a log needs a refetch, which ends unless there is a fault.
 //! 14. A single node refuses each append after its disk has failed.
+//! 15. A wait for an fsync ends with it. If it fails, the error leaves the batch's outcome open.
 //!
 //! The simulation has no coordinators, never assigns a partition to a broker again, and restarts
 //! the machine after a failed fsync. Names are lost out of order only in a run's last compaction.
@@ -39,9 +40,11 @@ mod refetch;
 mod replica;
 mod restarts;
 mod steps;
+mod waits;
 mod world;
 
 use super::seed::{seeds, storage_seeds};
+use crate::log::shared_sync::RESPONDS_EARLY;
 use crate::storage::disk::injection::Fault;
 use crate::sync::lock;
 use std::collections::BTreeMap;
@@ -127,6 +130,15 @@ fn the_invariants_hold_through_a_power_failure_at_each_operation() {
         }
         Ok(())
     });
+}
+
+#[test]
+fn a_response_before_the_fsync_of_its_batch_is_found() {
+    RESPONDS_EARLY.set(true);
+    let mut plans = (0..200).map(|seed| Plan::new(seed, STEPS)).filter(|it| it.flushes_appends);
+    let failure = plans.find_map(|plan| run(&plan, false).1.err());
+    RESPONDS_EARLY.set(false);
+    assert!(failure.as_ref().is_some_and(|it| it.starts_with("2, ")), "{failure:?}");
 }
 
 #[test]

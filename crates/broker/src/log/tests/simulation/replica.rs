@@ -3,6 +3,7 @@
 use super::clients::RETENTION_MS;
 use super::history::{Batch, History};
 use super::steps::Dice;
+use super::waits::Wait;
 use crate::log::Log;
 use crate::partition::Partition;
 use kafka_coordination::log::{find_offset, find_timestamp};
@@ -41,6 +42,7 @@ pub(super) struct Replica {
     /// The records below these offsets must survive the next start, and any power failure.
     pub(super) written: i64,
     pub(super) flushed: i64,
+    pub(super) waits: Vec<Wait>,
     /// A client was told that the records below this offset are deleted.
     pub(super) deleted: i64,
     /// A client has asked this replica to delete the records below this offset.
@@ -69,13 +71,6 @@ impl Replica {
     pub(super) fn appended(&mut self, history: History, end: i64) {
         (self.current.history, self.current.end, self.written) = (history, end, end);
         self.earlier.clear();
-    }
-
-    /// Follows a refused append that a crash may still leave in the log.
-    pub(super) fn may_return(&mut self, batch: Batch) {
-        let (mut history, end) = (self.current.history.clone(), batch.end());
-        history.push(batch);
-        self.earlier.push(Version { history, high_watermark: end, end, ..self.current });
     }
 
     fn begin_version(&mut self, history: &History, log: &Log) {
@@ -259,7 +254,10 @@ impl Replica {
         }
         let stored = Batch::all_of(log);
         let history = &self.current.history;
-        if self.awaits_refetch {
+        // After a failed fsync the log has cut batches that its producers still have.
+        let is_cut = log.awaited().is_some() && log.local.end() < log.end();
+        if self.awaits_refetch || is_cut {
+            let history = history.until(if is_cut { log.local.end() } else { i64::MAX });
             self.checked = None;
             let foreign = history.find_foreign(&stored);
             assert!(foreign.is_none(), "3, a batch of another history: {foreign:?}");

@@ -152,6 +152,10 @@ impl World {
                 .and_then(|()| broker.logs.store.as_ref().unwrap().mark_clean_shutdown(0)),
         });
         AFTER_FSYNC.set(None);
+        if self.plan.flushes_appends {
+            self.check_waits_of_shutdown();
+        }
+        let node = &self.nodes[id];
         if node.expect_flushed(closed).is_some() {
             for (index, topic) in self.topics.iter_mut().enumerate() {
                 let Some(replica) = topic.as_mut().map(|it| &mut it.replicas[id]) else { continue };
@@ -192,7 +196,8 @@ impl World {
     fn drop_broker(&mut self, id: usize) -> Vec<Fault> {
         let node = &mut self.nodes[id];
         let faults = node.faults();
-        node.copies = Default::default();
+        (node.copies, node.connection) = Default::default();
+        self.topics.iter_mut().flatten().for_each(|it| it.replicas[id].waits.clear());
         (node.broker, node.earlier_faults) = (None, 0);
         node.run(injection::restart);
         self.trace(|_| format!("End of node {id} after {faults:?}"));

@@ -1,6 +1,6 @@
 //! The steps of a run. They depend only on the seed, never on the state that they meet.
 
-use super::history::{PRODUCERS, TRANSACTIONAL_PRODUCERS};
+use super::history::{NON_IDEMPOTENT_PRODUCER, PRODUCERS, TRANSACTIONAL_PRODUCERS};
 use crate::storage::disk::injection::{Fault, below};
 use kafka_coordination::SeededRandom;
 
@@ -85,6 +85,8 @@ pub(super) enum Step {
 /// The work of the scheduler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Task {
+    /// The fsyncs that the batches of a single node share. Each log has a task for that.
+    Sync,
     Flush,
     Checkpoint,
     EnforceRetention,
@@ -198,7 +200,35 @@ impl Plan {
                 plan.add_other_step(dice, node, topic);
             }
         }
+        if plan.flushes_appends {
+            plan.add_syncs(dice, busy);
+        }
         plan
+    }
+
+    /// Between two fsyncs any steps can meet the batches that wait, and writes arrive during one too.
+    fn add_syncs(&mut self, dice: &mut Dice, busy: usize) {
+        let percent = dice.pick(&[20, 50, 90]);
+        for step in std::mem::take(&mut self.steps) {
+            let is_write = matches!(step, Step::Produce { .. } | Step::EndTransaction { .. });
+            let retry = match step {
+                Step::Produce { topic, producer }
+                    if producer != NON_IDEMPOTENT_PRODUCER && dice.percent(15) =>
+                {
+                    Some(Step::Retry { topic, producer })
+                }
+                _ => None,
+            };
+            self.steps.extend([step].into_iter().chain(retry));
+            if is_write && dice.percent(percent) {
+                self.steps.extend(dice.percent(3).then(|| {
+                    let fault = dice.pick(&[Fault::FsyncIo, Fault::NoSpace, Fault::Kill]);
+                    Step::Fault { node: 0, fault, after: dice.below(2), count: dice.pick(&[1, 4]) }
+                }));
+                let meanwhile = (0..dice.pick(&[0, 0, 1, 3])).map(|_| dice.write(busy)).collect();
+                self.steps.push(Step::Background { node: 0, task: Task::Sync, meanwhile });
+            }
+        }
     }
 
     /// Adds steps that lead to a state which single steps rarely reach.

@@ -128,7 +128,8 @@ fn run_task(shared: &Rc<RefCell<World>>, id: usize, task: Task, meanwhile: &[Ste
     if matches!(task, Task::Compact | Task::Reclaim) {
         world.topics.iter_mut().flatten().for_each(|it| it.replicas[id].note_compaction());
     }
-    let (machine, mut skipped) = (Rc::clone(&world.nodes[id].machine), world.dice.below(12));
+    let fsyncs = if task == Task::Sync { 1 } else { 12 };
+    let (machine, mut skipped) = (Rc::clone(&world.nodes[id].machine), world.dice.below(fsyncs));
     drop(world);
     let pending = Rc::new(RefCell::new(meanwhile.to_vec()));
     let (world, own, steps) = (Rc::clone(shared), Rc::clone(&machine), Rc::clone(&pending));
@@ -226,6 +227,9 @@ impl World {
     /// Follows and checks the logs of the running brokers.
     pub(super) fn check(&mut self) {
         self.trace(Self::describe_logs);
+        if self.plan.flushes_appends {
+            self.check_waits();
+        }
         for (id, node) in self.nodes.iter().enumerate().filter(|(_, it)| it.broker.is_some()) {
             let is_ending = node.is_ending();
             for (index, topic) in self.topics.iter_mut().enumerate() {
