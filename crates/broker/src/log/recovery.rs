@@ -345,6 +345,10 @@ impl VerifiedLog {
         if is_unclean {
             // The checkpoints will rely on names that a killed process may not have fsynced.
             disk::sync(&files.folder.path)?;
+            // A single node serves the batches that awaited an fsync, so this one cannot wait for space.
+            if !local.resources.is_replicated {
+                disk::sync(&files.path(active, LOG))?;
+            }
         }
         let recovery_point = files.recovery_point;
         files.forget_sealed_ends(|end| end <= recovery_point || end > active);

@@ -10,6 +10,7 @@ use super::producers::{new_producer, nth_batch};
 use super::share_state::{self, start};
 use super::transactional::TransactionalProducer;
 use super::transactions::{fetch_committed, read_committed_summary};
+use crate::broker::Broker;
 use crate::scheduler;
 use crate::storage::Store;
 use crate::storage::disk::injection::{self, AFTER_FSYNC, Fault, Loss};
@@ -215,6 +216,30 @@ async fn a_producer_keeps_the_sequences_of_a_batch_that_a_crash_may_keep() {
             assert_eq!(produced.0, expected, "{fault:?}");
         }
         injection::clear();
+    }
+}
+
+/// A kill may have left batches that awaited an fsync, and the start commits them.
+#[tokio::test]
+async fn no_start_after_a_kill_succeeds_without_the_fsync_of_the_active_segment() {
+    let directory = Directory::new("killed").unwrap();
+    let (test_broker, mut client) = start(&directory, "").await;
+    let topic = client.create("t", 1).await.unwrap();
+    client.produce(&topic, 0, batch(&[1], 10).unwrap()).await.unwrap();
+    for fsyncs in 0.. {
+        let copy = directory.copy_as_if_crashed("killed-copy").unwrap();
+        let mut args = test_broker.broker.args.clone();
+        args.data_dir = Some(copy.path().to_owned());
+        let synced = record_fsyncs();
+        injection::schedule(Fault::FsyncNoSpace, fsyncs, 1);
+        let has_started = Broker::new(args).is_ok();
+        let has_failed = !injection::has_pending_failures();
+        injection::clear();
+        let is_synced = synced.borrow().contains(&copy.files("log").unwrap()[0]);
+        assert!(is_synced || !has_started, "after {fsyncs} fsyncs");
+        if !has_failed {
+            return assert!(has_started);
+        }
     }
 }
 
