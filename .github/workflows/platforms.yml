@@ -36,7 +36,8 @@ jobs:
     timeout-minutes: 30
     env:
       # Each release of Rust brings new lints. Raise this in the commit that satisfies them.
-      RUSTUP_TOOLCHAIN: 1.95.0
+      # It is also the `rust-version` of Cargo.toml.
+      RUSTUP_TOOLCHAIN: 1.100.1
     steps:
       - uses: actions/checkout@v5
         with:

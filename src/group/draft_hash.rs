@@ -70,9 +70,8 @@ fn hash_i32(value: i32) -> i64 {
 }
 
 /// The lower half of `MurmurHash3_x64_128`.
-fn murmur3(mut bytes: &[u8]) -> i64 {
-    // Reading from memory does not fail.
-    let hash = murmur3::murmur3_x64_128(&mut bytes, MURMUR3_SEED).unwrap_or_default();
+fn murmur3(bytes: &[u8]) -> i64 {
+    let hash = murmur3::murmur3_x64_128_of_slice(bytes, MURMUR3_SEED);
     hash.to_le_bytes().first_chunk().map_or(0, |lower| i64::from_le_bytes(*lower))
 }
 

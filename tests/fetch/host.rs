@@ -279,7 +279,7 @@ impl Random for ScriptedRandom {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
         self.scripted.pop_front().unwrap_or_else(|| {
             self.next += 1;
-            (self.next - 1) % bound.get()
+            (self.next - 1) % bound
         })
     }
 }

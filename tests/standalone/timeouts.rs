@@ -110,7 +110,7 @@ fn a_load_writes_the_markers_of_a_commit_that_was_acknowledged() {
 #[test]
 fn a_producer_expires_some_time_after_its_last_append() {
     let mut config = config();
-    config.producers = config.producers.with_expiration(Duration::from_secs(30 * 60));
+    config.producers = config.producers.with_expiration(Duration::from_mins(30));
     let mut host = Host::with_orders(config);
     let producer = host.start_producer(None);
     // Its records are an hour old.

@@ -35,7 +35,7 @@ pub(crate) fn write(
     let cases: Vec<Case<'_>> = checks.chain(run).collect();
     let count = |outcome| cases.iter().filter(|it| it.outcome == outcome).count().to_string();
 
-    let mut writer = Writer::new_with_indent(io::BufWriter::new(file), b' ', 2);
+    let mut writer = Writer::new_with_indent(io::BufWriter::new(file), ' ', 2);
     writer.write_event(Event::Decl(BytesDecl::new("1.0", Some("UTF-8"), None)))?;
     let time = ("time", &*seconds(time));
     writer.create_element("testsuites").with_attribute(time).write_inner_content(|writer| {

@@ -141,7 +141,7 @@ def epoch_zero(node: Node, launcher: Launcher, variants: list[Variant]) -> list[
     groups.commit("after", 0)
     before = groups.start("before")
     groups.restart()
-    return list(map(combined, before, groups.start("after")))
+    return list(map(combined, before, groups.start("after"), strict=False))
 
 
 def old_epoch(node: Node, launcher: Launcher, variants: list[Variant]) -> list[Outcome]:
@@ -155,7 +155,7 @@ def old_epoch(node: Node, launcher: Launcher, variants: list[Variant]) -> list[O
     groups.restart()
     groups.write()
     groups.commit("after", epoch)
-    return list(map(combined, groups.start("before"), groups.start("after")))
+    return list(map(combined, groups.start("before"), groups.start("after"), strict=False))
 
 
 def expired(node: Node, launcher: Launcher, variants: list[Variant]) -> list[Outcome]:

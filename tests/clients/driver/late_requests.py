@@ -37,7 +37,7 @@ class Delayed:
         self.request, self.client, self.broker = request, client, broker
         self.api, self.version = unpack_from(">hh", request, 4)
 
-    def await_next(self) -> "Delayed":
+    def await_next(self) -> Delayed:
         """Holds back the next request of the connection too."""
         self.client.settimeout(COMMAND_SECONDS)
         with suppress(OSError):

@@ -92,7 +92,7 @@ class Producer(Application):
         command = kind.install() if kind == OLD_FRANZ_GO else sibling(launcher.commands[kind], "application")
         super().__init__(Variant(kind, mode), topic, command, launcher.address, launcher.log(topic), 1)
 
-    def __enter__(self) -> "Producer":
+    def __enter__(self) -> Producer:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -128,7 +128,7 @@ class Trial:
         self._deleted_logs: list[list[int]] = []
         self._producers = ExitStack()
 
-    def run(self, steps: Callable[["Trial"], None]) -> None:
+    def run(self, steps: Callable[[Trial], None]) -> None:
         try:
             with self._producers:
                 steps(self)

@@ -4,7 +4,7 @@ import json
 from collections import Counter
 from collections.abc import Collection
 from dataclasses import asdict, dataclass, replace
-from enum import Enum
+from enum import StrEnum
 from pathlib import Path
 
 from applications import Application
@@ -16,7 +16,7 @@ RECORDING = HERE / "situations.json"
 TOLERANCE_SECONDS = 30
 
 
-class Flaw(str, Enum):
+class Flaw(StrEnum):
     """README.md defines these. Records that are sent once the application has gone on are "later" ones."""
 
     PRODUCER_STOPS = "producer stops"
@@ -54,7 +54,7 @@ class Outcome:
         flaws = [flaw if flaw in LESSER_FLAWS else f"{count} {flaw}" for flaw, count in self.flaws.items()]
         return ", ".join([*flaws, f"{self.seconds} s"])
 
-    def worse_than(self, kafka: "Outcome", by_chance: Collection[Flaw]) -> list[str]:
+    def worse_than(self, kafka: Outcome, by_chance: Collection[Flaw]) -> list[str]:
         """The respects in which it is worse. Counts depend on timing, so only the kinds of flaws are compared."""
         lesser = [it for flaw in kafka.flaws for it in LESSER_FLAWS.get(flaw, ())]
         worse = [flaw for flaw in self.flaws if flaw not in (*kafka.flaws, *lesser, *by_chance)]
@@ -74,7 +74,7 @@ class Course:
     # Whether the fault makes records time out, so that those of them which are stored are counted.
     has_timeouts: bool = False
 
-    def after(self, seconds: float) -> "Course":
+    def after(self, seconds: float) -> Course:
         """The same, for an application that has waited this long before."""
         return replace(self, seconds=max(seconds, self.seconds))
 

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TypeVar
 
 import stored
 from applications import EXPIRING, MANY_KEYS, NO_ACKS, VARIANTS, Application, Variant
@@ -40,10 +39,8 @@ PURGES, PURGE_SECONDS = 10, 3
 # Without acknowledgements, a record may be stored this long after the one before it.
 STORE_SECONDS = 10
 
-T, R = TypeVar("T"), TypeVar("R")
 
-
-def side_by_side(steps: Callable[[T], R], items: Iterable[T]) -> list[R]:
+def side_by_side[T, R](steps: Callable[[T], R], items: Iterable[T]) -> list[R]:
     with ThreadPoolExecutor(len(VARIANTS)) as threads:
         return list(threads.map(steps, items))
 

@@ -6,17 +6,14 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 
 from application import Record, execute, report_delivery
 
-T = TypeVar("T")
-Client = TypeVar("Client", AIOKafkaConsumer, AIOKafkaProducer)
 
-
-async def started(create: Callable[[], Client]) -> Client:
+async def started[Client: (AIOKafkaConsumer, AIOKafkaProducer)](create: Callable[[], Client]) -> Client:
     """A client must be created in its event loop."""
     client = create()
     await client.start()
@@ -30,7 +27,7 @@ class Aiokafka:
         create = partial(AIOKafkaProducer, bootstrap_servers=broker, enable_idempotence=mode == "idempotent")
         self._producer = self._run(started(create))
 
-    def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def _run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
 
     def send(self, topic: str, key: bytes, value: bytes) -> None:

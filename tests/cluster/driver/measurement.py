@@ -3,7 +3,6 @@
 import shutil
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 import java
 from cluster import Cluster, new_uuid, small_internal_topics
@@ -17,10 +16,9 @@ CONFIGS: Configs = small_internal_topics(3) | {
     "log.segment.bytes": 64 << 20,
     "group.initial.rebalance.delay.ms": 0,
 }
-T = TypeVar("T")
 
 
-def with_processor_seconds(processes: list[Process], work: Callable[[], T]) -> tuple[T, float]:
+def with_processor_seconds[T](processes: list[Process], work: Callable[[], T]) -> tuple[T, float]:
     before = sum(process.processor_seconds() for process in processes)
     return work(), sum(process.processor_seconds() for process in processes) - before
 

@@ -77,7 +77,7 @@ class Connection:
     def __init__(self, port: int, seconds: float) -> None:
         self._socket = socket.create_connection(("127.0.0.1", port), seconds)
 
-    def __enter__(self) -> "Connection":
+    def __enter__(self) -> Connection:
         return self
 
     def __exit__(self, *_: object) -> None:

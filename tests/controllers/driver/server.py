@@ -15,7 +15,6 @@ from dataclasses import replace
 from functools import partial
 from itertools import count, cycle
 from pathlib import Path
-from typing import TypeVar
 
 from cluster import wait
 from identity import Identity, identities
@@ -24,8 +23,6 @@ from process import WITH_FULL_LOG, Died, Process
 from programs import ROOT
 from report import Report
 from tool import QuorumTool
-
-T = TypeVar("T")
 
 COMMAND_SECONDS = 90
 SETTINGS = ["records_per_snapshot=20", "snapshot_retention_ms=1000"]
@@ -349,7 +346,7 @@ def crowd_nodes_with_few_files(report: Report, servers: Servers) -> None:
     servers.start(leader)
 
 
-def unless_refused(call: Callable[[], T]) -> T | None:
+def unless_refused[T](call: Callable[[], T]) -> T | None:
     with suppress(ConnectionRefusedError):
         return call()
     return None

@@ -178,8 +178,9 @@ impl<L: Level> World<L> {
 
     fn respond(&mut self) {
         let is_waiting = |it: &Success| it.end_offset > self.disks[it.topic].committed;
-        if self.waiting.front().is_some_and(|it| !it.1.iter().flatten().any(is_waiting)) {
-            let (producer_id, results) = self.waiting.pop_front().unwrap();
+        if let Some((producer_id, results)) =
+            self.waiting.pop_front_if(|it| !it.1.iter().flatten().any(is_waiting))
+        {
             let confirm = |it: Success| it.receipt.into_iter().for_each(Receipt::confirm);
             let errors = results.into_iter().map(|it| it.map(confirm).err());
             let errors = errors.map(|it| it.unwrap_or(ErrorCode::None));

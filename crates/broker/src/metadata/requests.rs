@@ -121,7 +121,7 @@ async fn send_create_topics(
             let error = ErrorCode::from_code(topic.error_code)?;
             let message = topic.error_message.as_deref().unwrap_or_else(|| error.name());
             let has_failed = !matches!(error, ErrorCode::None | ErrorCode::TopicAlreadyExists);
-            has_failed.then(|| format!("{}: {message}{}", &*topic.name, hint(&topic.name, error)))
+            has_failed.then(|| format!("{}: {message}{}", *topic.name, hint(&topic.name, error)))
         }),
         Err(error) => Some(error.to_string()),
     }

@@ -9,7 +9,7 @@ use kafka_protocol::messages::ApiKey;
 use std::time::Duration;
 
 /// Producers expire after a day, and Kafka's default retention is a week.
-const TWO_DAYS: Duration = Duration::from_secs(2 * 24 * 60 * 60);
+const TWO_DAYS: Duration = Duration::from_hours(2 * 24);
 
 pub(super) const CHECKS: &[Check] = &[
     Check {

@@ -138,12 +138,12 @@ fn with_junit(address: &str, arguments: &[&str]) -> (Run, Vec<String>) {
     loop {
         match reader.read_event().unwrap() {
             Event::Start(element) | Event::Empty(element) => {
-                let mut words = vec![String::from_utf8(element.name().0.to_vec()).unwrap()];
+                let mut words = vec![element.name().0.to_owned()];
                 let mut time = None;
                 for attribute in element.attributes().map(Result::unwrap) {
                     let value = attribute.normalized_value(XmlVersion::Explicit1_0).unwrap();
                     match attribute.key.0 {
-                        b"time" => time = Some(value.parse::<f64>().unwrap()),
+                        "time" => time = Some(value.parse::<f64>().unwrap()),
                         _ => words.push(value.into()),
                     }
                 }

@@ -121,7 +121,7 @@ fn the_puts_that_pass_one_that_hangs_do_not_postpone_its_timeout_for_good() {
         let object = bytes::Bytes::from(vec![0; 2 << 20]);
         world.store.behaviour().put_latency = Duration::from_secs(1_000);
         let beside = async {
-            for index in 1.. {
+            for index in 1..=i32::MAX {
                 sleep(Duration::from_millis(500)).await;
                 world.store.behaviour().put_latency = Duration::ZERO;
                 bucket.create(format!("test/{index}"), object.clone()).await.unwrap();

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 /// A warning is repeated at this interval while its cause lasts.
 pub(crate) const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// No time limit is longer, so that each deadline is an `Instant`.
-const MAX_TIMEOUT: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
+const MAX_TIMEOUT: Duration = Duration::from_hours(30 * 365 * 24);
 
 /// Lets a warning through once in each `WARNING_INTERVAL`.
 #[derive(Default)]

@@ -89,8 +89,8 @@ impl Quorum {
     fn assert_others_commit_after_each_election(mut self, slow_count: usize) -> Result {
         let count = self.nodes.len();
         // A leader that is slow would stay, and would take only what it can apply.
-        for id in 0..slow_count {
-            self.nodes[id].shut_down(WAIT).wait()?;
+        for node in &self.nodes[..slow_count] {
+            node.shut_down(WAIT).wait()?;
         }
         self.fill(slow_count, ENDLESS);
         self.set_delay(0..slow_count, SLOW_MS);

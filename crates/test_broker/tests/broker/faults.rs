@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 const FAILED: ErrorCode = ErrorCode::CoordinatorNotAvailable;
 const OK: ErrorCode = ErrorCode::None;
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 fn find_coordinator(client: &mut Client, group: &'static str) -> ErrorCode {
     let request = FindCoordinatorRequest::default().with_key(group.into());

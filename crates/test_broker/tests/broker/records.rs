@@ -13,7 +13,7 @@ use std::time::Duration;
 
 const TOPIC: &str = "orders";
 const FAILED: ErrorCode = ErrorCode::NotLeaderOrFollower;
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Writes a batch of one record.
 fn produce(client: &mut Client, key: u8) {
