@@ -58,8 +58,8 @@ fn copy(from: &Path, to: &Path) {
 /// The path of a program, which Cargo builds first.
 fn example(name: &str) -> PathBuf {
     static PROFILE: LazyLock<PathBuf> = LazyLock::new(|| {
-        let test = std::env::current_exe().unwrap();
-        let profile = test.ancestors().nth(2).unwrap();
+        let name = if cfg!(debug_assertions) { "debug" } else { "release" };
+        let profile = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name(name);
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args(["build", "--locked", "--quiet", "--workspace", "--all-features"]);
         cargo.args(["broker", "controller", "diskless"].map(|it| format!("--bin={PACKAGE}-{it}")));
@@ -77,7 +77,7 @@ fn example(name: &str) -> PathBuf {
             cargo.arg("--release");
         }
         assert!(cargo.status().unwrap().success());
-        profile.into()
+        profile
     });
     match name {
         "exactly_once" => PROFILE.join("examples").join(name),

@@ -1,6 +1,6 @@
 //! The programs under test.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
@@ -8,8 +8,8 @@ use std::sync::LazyLock;
 /// it does now.
 pub(crate) fn command(name: &str) -> Command {
     static EXAMPLES: LazyLock<PathBuf> = LazyLock::new(|| {
-        let test = std::env::current_exe().unwrap();
-        let profile = test.ancestors().nth(2).unwrap();
+        let name = if cfg!(debug_assertions) { "debug" } else { "release" };
+        let profile = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name(name);
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args(["build", "--locked", "--quiet", "--all-features"]);
         cargo.args(["--example=relay", "--example=codec"]);
