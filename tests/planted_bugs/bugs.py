@@ -422,5 +422,5 @@ BUGS = [
         "committed",
     ),
     swap("queue: it has no limit", QUEUE + "mod.rs", "requests.size_bytes() >= self.max_bytes", "false"),
-    swap("queue: batches outlast a failed load", QUEUE + "mod.rs", "self.has_begun_load && self.needs_load()", "false"),
+    swap("queue: waits outlast failed loads", QUEUE + "mod.rs", "self.begun_loads > 1 && self.needs_load()", "false"),
 ]

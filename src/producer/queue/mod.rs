@@ -100,8 +100,8 @@ pub struct ProducerQueue<T> {
     partition: PartitionProducers,
     /// Whether `partition` was loaded at the end of the last call.
     was_loaded: bool,
-    /// Whether a load has begun since the last one that has succeeded.
-    has_begun_load: bool,
+    /// How many loads have begun since the last one that has succeeded.
+    begun_loads: u8,
     is_leader: bool,
     high_watermark: i64,
     /// The offset of a checkpoint that was kept back, until an event has reported it.
@@ -118,7 +118,7 @@ impl<T> ProducerQueue<T> {
         Self {
             partition: PartitionProducers::new(hash_seed),
             was_loaded: false,
-            has_begun_load: false,
+            begun_loads: 0,
             is_leader: false,
             high_watermark: 0,
             awaited_checkpoint: None,
@@ -141,7 +141,7 @@ impl<T> ProducerQueue<T> {
 
     /// As [`PartitionProducers::begin_load`], whose rules for the log apply. Call it also after a
     /// truncation, which must cut the transaction index too. Batches wait until the load is finished or dropped, so the host can read without the
-    /// lock. After a load that has failed, they get `KAFKA_STORAGE_ERROR`. A batch that is stored and not
+    /// lock. After a second load that fails, they get `KAFKA_STORAGE_ERROR`. A batch that is stored and not
     /// committed gets `REQUEST_TIMED_OUT`.
     ///
     /// Report the high watermark first. Each transaction that ends above it takes memory during the load.
@@ -154,13 +154,14 @@ impl<T> ProducerQueue<T> {
         start_offset: i64,
         now: Timestamp,
     ) -> Result<ProducerReplay, PartitionProducersError> {
-        let has_failed = self.has_begun_load && self.needs_load();
+        // The first may have failed only because of its checkpoint, and an error loses records with `acks=0`.
+        let has_failed = self.begun_loads > 1 && self.needs_load();
         let replay = self.partition.begin_load(start_offset, now);
         if replay.is_err() {
             // The log may be cut already, or the transaction index may lack an entry.
             self.partition.unload_after_write();
         }
-        self.has_begun_load = replay.is_ok();
+        self.begun_loads = self.begun_loads.saturating_add(replay.is_ok().into());
         self.check_loaded();
         // Otherwise a host that tries again at once would let them wait for as long as its disk fails.
         if has_failed && let Some(requests) = &mut self.requests {
@@ -184,7 +185,7 @@ impl<T> ProducerQueue<T> {
         if let Some(aborted) = aborted {
             self.requests.get_or_insert_default().aborted = aborted;
         }
-        (self.was_loaded, self.has_begun_load) = (true, false);
+        (self.was_loaded, self.begun_loads) = (true, 0);
         self.commit();
         Ok(())
     }

@@ -38,11 +38,11 @@ fn batches_wait_for_a_slow_load() {
 }
 
 #[test]
-fn a_load_that_fails_ends_the_waits_although_the_next_begins_at_once() {
+fn a_second_load_that_fails_ends_the_waits_although_the_next_begins_at_once() {
     let mut broker = Broker::open(with_checkpoint());
     broker.lead(Some(1));
     broker.send(0, header(9, 0, 0));
-    broker.end_job(NotStored, 0);
+    (0..2).for_each(|_| broker.end_job(NotStored, 0));
     assert_eq!(broker.responses(), [Err(STORAGE_ERROR)]);
     for sequence in [1, 0, 1] {
         broker.send(0, header(9, 0, sequence));
@@ -61,10 +61,11 @@ fn a_load_that_replaces_a_running_one_fails_no_batch() {
 }
 
 #[test]
-fn a_damaged_checkpoint_is_deleted_and_the_log_is_read() {
+fn a_damaged_checkpoint_is_deleted_and_fails_no_batch() {
     let mut disk = with_checkpoint();
     disk.checkpoint.as_mut().unwrap().pop();
-    let mut broker = Broker::leading(disk);
+    let mut broker = Broker::open(disk);
+    broker.lead(Some(1));
     assert_five_duplicates(&mut broker);
     assert_eq!(broker.disk().checkpoint, None);
 }
