@@ -1,5 +1,6 @@
 //! Directories that the broker and the controller of commit `0f22f80` wrote open whole.
 
+use crate::nodes::wait_until;
 use crate::program::{Client, Directory, Program, REPOSITORY, output};
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -185,7 +186,12 @@ fn undo_third_commit(directory: &Directory, segment: &str) {
 /// Starts a broker on the directory, which ends the transaction.
 fn check_third_commit(directory: &Directory) {
     let mut broker = Program::start("broker", directory, &["--listen", "127.0.0.1:0"]);
-    let data = fetch(&mut broker.connect(), "transacted", 0);
+    let mut client = broker.connect();
+    // The marker counts once it is synced, which may be after the broker has begun to listen.
+    wait_until("the marker is committed", || {
+        fetch(&mut client, "transacted", 0).high_watermark == 12
+    });
+    let data = fetch(&mut client, "transacted", 0);
     let committed = [0, 2].map(|n| [0, 1, 2].map(|record| format!("transaction-{n}-{record}")));
     assert_eq!(values(&data), committed.concat());
     assert_eq!(data.last_stable_offset, 12);

@@ -21,6 +21,8 @@ const BATCH_HEADER_BYTES: usize = 61;
 const GZIP_HEADER_BYTES: usize = 10;
 const SNAPPY_HEADER_BYTES: usize = 16;
 const LZ4_HEADER_BYTES: usize = 7;
+/// The flag of a header that also has the size of the content.
+const LZ4_CONTENT_SIZE: u8 = 0x08;
 /// That of the example broker.
 const GZIP_LEVEL: Compression = Compression::new(7);
 /// The bit of an LZ4 block's size that marks it as stored without compression.
@@ -67,7 +69,8 @@ impl Codecs {
                 }
             }
             3 => {
-                take(input, LZ4_HEADER_BYTES)?;
+                let has_size = input.get(4).is_some_and(|flags| flags & LZ4_CONTENT_SIZE != 0);
+                take(input, LZ4_HEADER_BYTES + if has_size { size_of::<u64>() } else { 0 })?;
                 while let size @ 1.. = u32::from_le_bytes(take(input, 4)?.try_into()?) {
                     let block = take(input, (size & !LZ4_UNCOMPRESSED) as usize)?;
                     bytes += match size & LZ4_UNCOMPRESSED {
