@@ -30,7 +30,7 @@ pub enum CleanerError {
     /// The batch is corrupt, has the format 0 or 1, or is compressed and there is no codec.
     #[error(transparent)]
     Batch(#[from] RecordBatchError),
-    /// The [`StreamCodec`](super::StreamCodec) has failed.
+    /// The [`StreamCodec`] has failed.
     #[error("{message}")]
     Codec { message: String },
     /// A batch or a record does not follow the previous one, or is outside of the requested offsets
