@@ -13,9 +13,7 @@ use bytes::Bytes;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::log::{ControlLog, LogIndex, SnapshotReader, encode_log_batch};
 use kafka_coordination::kraft::message::{LogBatch, Node, Request, Response};
-use kafka_coordination::kraft::voters::{
-    DirectoryId, Endpoints, ListenerName, SupportedVersions, VoterSet,
-};
+use kafka_coordination::kraft::voters::{DirectoryId, Endpoints, ListenerName, VoterSet};
 use kafka_coordination::kraft::{QuorumConfig, Replica, ReplicaConfig, ReplicaEffect, Storage};
 use kafka_coordination::metadata::{ImageUpdate, MetadataLoader};
 use kafka_coordination::wire::kraft::{PeerVersions, RequestSender, decode_answer, encode_request};
@@ -36,14 +34,7 @@ fn main() -> Result<(), BoxError> {
     };
     let clock = SystemClock::new();
     let random = &mut SeededRandom::new(clock.timestamp().as_millis().cast_unsigned());
-    let quorum = QuorumConfig {
-        local_id: None,
-        local_directory_id: DirectoryId::random(random),
-        local_endpoints: Endpoints::empty(),
-        supported_versions: SupportedVersions::ALL,
-        election_timeout_ms: 1_000,
-        fetch_timeout_ms: 2_000,
-    };
+    let quorum = QuorumConfig::new(None, DirectoryId::random(random), Endpoints::empty());
     let mut config =
         ReplicaConfig::new(quorum, cluster_id.as_str(), ListenerName::new("CONTROLLER"));
     config.can_become_voter = false;

@@ -108,14 +108,12 @@ fn index_of(address: &Address) -> usize {
 
 fn start(index: usize, now: Monotonic) -> Node {
     let local = voter(index);
-    let quorum = QuorumConfig {
-        local_id: Some(local.key.id),
-        local_directory_id: local.key.directory_id.expect("a voter has a directory id"),
-        local_endpoints: local.endpoints,
-        supported_versions: local.supported_versions,
-        election_timeout_ms: 1_000,
-        fetch_timeout_ms: 2_000,
-    };
+    let mut quorum = QuorumConfig::new(
+        Some(local.key.id),
+        local.key.directory_id.expect("a voter has a directory id"),
+        local.endpoints,
+    );
+    quorum.supported_versions = local.supported_versions;
     let mut config = ReplicaConfig::new(quorum, "cluster", ListenerName::new(LISTENER));
     let bootstrap = (0..NODES).map(|index| Address {
         id: -1 - node_id(index),

@@ -12,7 +12,7 @@ use thiserror::Error;
 
 /// The identity of a replica, and its election and fetch timeouts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "hosts construct it and must set every field")]
+#[non_exhaustive]
 pub struct QuorumConfig {
     /// `node.id`, at least 0. `None` for a tool that is only an observer.
     pub local_id: Option<i32>,
@@ -24,17 +24,34 @@ pub struct QuorumConfig {
     pub local_directory_id: DirectoryId,
     /// The endpoints of the replica's controller listeners.
     pub local_endpoints: Endpoints,
-    /// The range of `kraft.version` that the replica supports.
+    /// The range of `kraft.version` that the replica supports: all by default.
     pub supported_versions: SupportedVersions,
     /// `controller.quorum.election.timeout.ms`: the minimum election timeout. Random jitter of up
-    /// to the same length is added.
+    /// to the same length is added. 1,000 by default.
     pub election_timeout_ms: u32,
     /// `controller.quorum.fetch.timeout.ms`: a follower considers its leader failed after this many
-    /// milliseconds without a fetch response.
+    /// milliseconds without a fetch response. 2,000 by default.
     pub fetch_timeout_ms: u32,
 }
 
 impl QuorumConfig {
+    /// Creates a config with Kafka's timeouts. Mind the rule for the
+    /// [directory id](Self::local_directory_id).
+    pub const fn new(
+        local_id: Option<i32>,
+        local_directory_id: DirectoryId,
+        local_endpoints: Endpoints,
+    ) -> Self {
+        Self {
+            local_id,
+            local_directory_id,
+            local_endpoints,
+            supported_versions: SupportedVersions::ALL,
+            election_timeout_ms: 1_000,
+            fetch_timeout_ms: 2_000,
+        }
+    }
+
     /// The replica's key, if it has a node id.
     pub fn local_key(&self) -> Option<ReplicaKey> {
         self.local_id.map(|id| ReplicaKey::new(id, self.local_directory_id))

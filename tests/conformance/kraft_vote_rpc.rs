@@ -14,9 +14,7 @@ use host::Host;
 use kafka_coordination::kraft::inside::EpochState;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex, OffsetAndEpoch};
 use kafka_coordination::kraft::message::Node;
-use kafka_coordination::kraft::voters::{
-    KRaftVersion, ListenerName, ReplicaKey, SupportedVersions, VoterSet,
-};
+use kafka_coordination::kraft::voters::{KRaftVersion, ListenerName, ReplicaKey, VoterSet};
 use kafka_coordination::kraft::{
     Persist, QuorumConfig, ReplicaConfig, ReplicaRole, StartReplicaError, Storage,
 };
@@ -86,14 +84,13 @@ fn start(scenario: &Fields<'_>, random: &mut RecordedRandom) -> Result<Host, Str
     string("topic_name")?;
     string("topic_id")?;
     let directory = optional_directory(config.value("local_directory_id")?)?;
-    let quorum = QuorumConfig {
-        local_id: optional_integer(config.value("local_id")?)?,
-        local_directory_id: directory.ok_or("no directory id")?,
-        local_endpoints: endpoints(config.list("local_listeners")?)?,
-        supported_versions: SupportedVersions::ALL,
-        election_timeout_ms: config.integer("election_timeout_ms")?,
-        fetch_timeout_ms: config.integer("fetch_timeout_ms")?,
-    };
+    let mut quorum = QuorumConfig::new(
+        optional_integer(config.value("local_id")?)?,
+        directory.ok_or("no directory id")?,
+        endpoints(config.list("local_listeners")?)?,
+    );
+    quorum.election_timeout_ms = config.integer("election_timeout_ms")?;
+    quorum.fetch_timeout_ms = config.integer("fetch_timeout_ms")?;
     let listener = ListenerName::new(string("default_listener")?);
     let mut replica_config = ReplicaConfig::new(quorum, string("cluster_id")?, listener);
     replica_config.request_timeout_ms = config.integer("request_timeout_ms")?;

@@ -8,7 +8,7 @@ use kafka_coordination::kraft::log::{ControlRecord, OffsetAndEpoch};
 use kafka_coordination::kraft::message::{
     Answer, BatchContent, LogBatch, Node, PartitionAnswer, Request, Response,
 };
-use kafka_coordination::kraft::voters::{KRaftVersion, SupportedVersions, VoterSet};
+use kafka_coordination::kraft::voters::{KRaftVersion, VoterSet};
 use kafka_coordination::kraft::{
     ElectionState, QuorumConfig, Recovery, Replica, ReplicaConfig, ReplicaEffect, ReplicaRole,
 };
@@ -73,14 +73,7 @@ fn restart(id: usize, voter_sets: &[u8]) -> Replica {
         recovery.add_batch(&batch).unwrap();
     }
     let (storage, _) = recovery.finish(Some(ElectionState::with_unknown_leader(1, [])));
-    let quorum = QuorumConfig {
-        local_id: Some(key(id).id),
-        local_directory_id: key(id).directory_id.unwrap(),
-        local_endpoints: endpoints(),
-        supported_versions: SupportedVersions::ALL,
-        election_timeout_ms: 1_000,
-        fetch_timeout_ms: 2_000,
-    };
+    let quorum = QuorumConfig::new(Some(key(id).id), key(id).directory_id.unwrap(), endpoints());
     let mut config = ReplicaConfig::new(quorum, "cluster", listener());
     config.bootstrap.push(Node { id: -2, host: "h".into(), port: 1 });
     Replica::start(config, storage, &mut SeededRandom::new(1), Monotonic::from_millis(0)).unwrap()

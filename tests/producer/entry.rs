@@ -8,8 +8,11 @@ use kafka_coordination::producer::{
     Verify, judge,
 };
 
-const CLIENT_APPEND: Circumstances<'_> =
-    Circumstances { verify: Verify::Off, ..Circumstances::new(CLIENT) };
+const CLIENT_APPEND: Circumstances<'_> = {
+    let mut circumstances = Circumstances::new(CLIENT);
+    circumstances.verify = Verify::Off;
+    circumstances
+};
 
 #[test]
 fn a_standalone_entry_validates_and_applies_batches() {
@@ -39,12 +42,9 @@ fn a_standalone_entry_validates_and_applies_batches() {
     assert_eq!(judge(&entry, &next, &CLIENT_APPEND), Ok(ProducerVerdict::New));
     assert_eq!(entry.apply(&next), TransactionChange::Started);
     let abort_marker = marker(1, 1, MarkerKind::Abort, 3, 106);
-    let version = Some(TransactionVersion::V2);
-    let coordinator = Circumstances {
-        origin: Origin::Coordinator,
-        transaction_version: version,
-        ..CLIENT_APPEND
-    };
+    let mut coordinator = CLIENT_APPEND;
+    coordinator.origin = Origin::Coordinator;
+    coordinator.transaction_version = Some(TransactionVersion::V2);
     assert_eq!(judge(&entry, &abort_marker, &coordinator), Ok(ProducerVerdict::New));
     let completed = CompletedTransaction {
         producer_id: 1,

@@ -163,14 +163,8 @@ pub(crate) fn index_of(address: &Address) -> usize {
 }
 
 pub(crate) fn config(index: usize, nodes: usize, listeners: usize) -> ReplicaConfig {
-    let quorum = QuorumConfig {
-        local_id: Some(id(index)),
-        local_directory_id: directory_id(index, 0),
-        local_endpoints: endpoints(index, listeners),
-        supported_versions: SupportedVersions::ALL,
-        election_timeout_ms: 1_000,
-        fetch_timeout_ms: 2_000,
-    };
+    let quorum =
+        QuorumConfig::new(Some(id(index)), directory_id(index, 0), endpoints(index, listeners));
     let mut config = ReplicaConfig::new(quorum, "cluster", ListenerName::new(LISTENER));
     let bootstrap = (0..nodes).map(|index| Address {
         id: -2 - i32::try_from(index).expect("few nodes"),

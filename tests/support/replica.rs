@@ -71,14 +71,11 @@ pub(crate) struct Host {
 
 /// The config of replica 1, with replicas 1, 2 and 3 as bootstrap servers.
 pub(crate) fn config() -> ReplicaConfig {
-    let quorum = QuorumConfig {
-        local_id: Some(1),
-        local_directory_id: key(1).directory_id.expect("the key has a directory id"),
-        local_endpoints: endpoints(1),
-        supported_versions: SupportedVersions::ALL,
-        election_timeout_ms: 1_000,
-        fetch_timeout_ms: 2_000,
-    };
+    let quorum = QuorumConfig::new(
+        Some(1),
+        key(1).directory_id.expect("the key has a directory id"),
+        endpoints(1),
+    );
     let mut config = ReplicaConfig::new(quorum, "cluster", ListenerName::new(LISTENER));
     config.bootstrap = (1..=3).map(|id| Node { id: -1 - id, ..node(id) }).collect();
     config.append_linger_ms = 0;

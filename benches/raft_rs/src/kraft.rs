@@ -58,15 +58,11 @@ fn voter(index: usize) -> VoterNode {
 
 fn start_node(index: usize, random: &mut SeededRandom) -> Node {
     let local = voter(index);
-    let quorum = QuorumConfig {
-        local_id: Some(local.key.id),
-        local_directory_id: local.key.directory_id.unwrap(),
-        local_endpoints: local.endpoints,
-        supported_versions: local.supported_versions,
-        // So the first node is elected.
-        election_timeout_ms: if index == 0 { 1_000 } else { 10_000 },
-        fetch_timeout_ms: 2_000,
-    };
+    let mut quorum =
+        QuorumConfig::new(Some(local.key.id), local.key.directory_id.unwrap(), local.endpoints);
+    quorum.supported_versions = local.supported_versions;
+    // So the first node is elected.
+    quorum.election_timeout_ms = if index == 0 { 1_000 } else { 10_000 };
     let mut config = ReplicaConfig::new(quorum, "cluster", endpoint(index).listener);
     config.bootstrap = vec![Address::at(-2, &endpoint(0))];
     config.append_linger_ms = 0;

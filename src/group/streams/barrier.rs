@@ -44,7 +44,7 @@ impl Default for TopologyEpochs {
 /// A change of a group's topology epochs, or the result of writing them, from
 /// [`poll_description_event`](crate::group::GroupCoordinator::poll_description_event).
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
+#[allow(clippy::exhaustive_enums, reason = "a host has to act on each")]
 pub enum DescriptionEvent {
     /// The latest [`TopologyEpochs`] of a streams group may have changed, or the group was created
     /// or deleted: by a write, a rollback or the load.

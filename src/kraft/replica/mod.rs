@@ -152,7 +152,7 @@ struct Context<'a> {
 ///
 /// ```
 /// use kafka_coordination::kraft::message::LogBatch;
-/// use kafka_coordination::kraft::voters::{DirectoryId, ListenerName, SupportedVersions, VoterSet};
+/// use kafka_coordination::kraft::voters::{DirectoryId, ListenerName, VoterSet};
 /// use kafka_coordination::kraft::{QuorumConfig, Recovery, Replica, ReplicaConfig, ReplicaEffect};
 /// use kafka_coordination::{Monotonic, SeededRandom};
 ///
@@ -160,15 +160,9 @@ struct Context<'a> {
 /// let (random, mut now) = (&mut SeededRandom::new(1), Monotonic::from_millis(0));
 /// let listener = ListenerName::new("CONTROLLER");
 /// let static_voters = VoterSet::from_addresses(&listener, [(1, "localhost", 9093)]);
-/// let quorum = QuorumConfig {
-///     local_id: Some(1),
-///     // A real host creates the id once, and stores it with the log.
-///     local_directory_id: DirectoryId::random(random),
-///     local_endpoints: static_voters.endpoints(1),
-///     supported_versions: SupportedVersions::ALL,
-///     election_timeout_ms: 1_000,
-///     fetch_timeout_ms: 2_000,
-/// };
+/// // A real host creates the id once, and stores it with the log.
+/// let directory_id = DirectoryId::random(random);
+/// let quorum = QuorumConfig::new(Some(1), directory_id, static_voters.endpoints(1));
 /// // This disk is new, so there is nothing to add to the recovery, and nothing to discard.
 /// let (storage, _discard) = Recovery::new(static_voters).finish(None);
 /// let config = ReplicaConfig::new(quorum, "cluster", listener);

@@ -133,14 +133,14 @@ fn observe(replica: &Replica) -> ObservedState {
 impl<'a> Host<'a> {
     fn new(mut input: Input<'a>, passes_values: bool) -> Self {
         let key = ReplicaKey::new(1, DirectoryId::from_u128(0xd1).expect("not zero"));
-        let quorum = QuorumConfig {
-            local_id: (!input.one_in_17()).then_some(1),
-            local_directory_id: key.directory_id.expect("has a directory id"),
-            local_endpoints: input.endpoints(1),
-            supported_versions: input.supported_versions(),
-            election_timeout_ms: [1_000, 1, 0, 50][input.below(4)],
-            fetch_timeout_ms: [2_000, 1, 0, 100][input.below(4)],
-        };
+        let mut quorum = QuorumConfig::new(
+            (!input.one_in_17()).then_some(1),
+            key.directory_id.expect("has a directory id"),
+            input.endpoints(1),
+        );
+        quorum.supported_versions = input.supported_versions();
+        quorum.election_timeout_ms = [1_000, 1, 0, 50][input.below(4)];
+        quorum.fetch_timeout_ms = [2_000, 1, 0, 100][input.below(4)];
         let mut config = ReplicaConfig::new(quorum, "cluster", ListenerName::new(LISTENER));
         let server = |port: u16| Node { id: -1 - i32::from(port), host: "b".into(), port };
         config.bootstrap = (1..4).map(server).collect();

@@ -96,7 +96,6 @@ impl Shard {
                 let operation = OperationId::from_number(tag);
                 self.manager.written(operation, result, &groups, env.random, env.now);
             }
-            _ => {}
         }
     }
 

@@ -14,7 +14,7 @@ use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::{ControlLog, LogIndex, SnapshotReader, encode_log_batch};
 use kafka_coordination::kraft::message::{LogBatch, Node, Request, Response};
 use kafka_coordination::kraft::voters::{
-    DirectoryId, Endpoints, ListenerName, ReplicaKey, SupportedVersions, VoterSet,
+    DirectoryId, Endpoints, ListenerName, ReplicaKey, VoterSet,
 };
 use kafka_coordination::kraft::{QuorumConfig, Replica, ReplicaConfig, ReplicaEffect, Storage};
 use kafka_coordination::lifecycle::BrokerState;
@@ -56,14 +56,7 @@ pub(super) async fn run(quorum: &Quorum) -> Result<Infallible, MembershipError> 
 fn config(args: &ClusterArgs, cluster_id: &str, random: &mut SystemRandom) -> ReplicaConfig {
     // Without a replica id, the replica never takes itself for a voter with the same id. Fetches
     // get the id from `observer_key`.
-    let quorum = QuorumConfig {
-        local_id: None,
-        local_directory_id: DirectoryId::random(random),
-        local_endpoints: Endpoints::empty(),
-        supported_versions: SupportedVersions::ALL,
-        election_timeout_ms: 1_000,
-        fetch_timeout_ms: 2_000,
-    };
+    let quorum = QuorumConfig::new(None, DirectoryId::random(random), Endpoints::empty());
     let listener = ListenerName::new(args.controller_listener.as_str());
     let mut config = ReplicaConfig::new(quorum, cluster_id, listener);
     config.can_become_voter = false;
