@@ -15,6 +15,7 @@ use kafka_coordination::producer::{
     ProducerConfig, ProducerStates, ProducerVerdict, Snapshot, TransactionVersion,
 };
 use libfuzzer_sys::fuzz_target;
+use std::time::Duration;
 
 impl Input<'_> {
     fn integer(&mut self) -> i64 {
@@ -54,7 +55,7 @@ fn batch(input: &mut Input<'_>, end: i64) -> ProducerBatch {
 fuzz_target!(|bytes: &[u8]| {
     partition_producers::run(Input(bytes));
     let mut input = Input(bytes);
-    let config = ProducerConfig::default().with_expiration_ms(100).unwrap();
+    let config = ProducerConfig::default().with_expiration(Duration::from_millis(100));
     let config = config.with_producers_max(5).unwrap();
     let mut states = ProducerStates::new(config.clone());
     while !input.0.is_empty() {

@@ -13,7 +13,7 @@ use kafka_coordination::{ErrorCode, Timestamp};
 const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 
 fn expiring_after(expiration_ms: i32) -> ProducerConfig {
-    kafka_config().with_expiration_ms(expiration_ms).unwrap()
+    kafka_config().with_expiration(Duration::from_millis(expiration_ms.try_into().unwrap()))
 }
 
 #[test]
@@ -95,9 +95,8 @@ fn an_append_of_several_batches_respects_the_producer_limit() {
 }
 
 #[test]
-fn a_producer_limit_of_zero_and_negative_timeouts_are_rejected() {
+fn a_producer_limit_of_zero_and_a_negative_timeout_are_rejected() {
     assert!(ProducerConfig::default().with_producers_max(0).is_err());
-    assert!(ProducerConfig::default().with_expiration_ms(-1).is_err());
     assert!(ProducerConfig::default().with_transaction_timeout_max_ms(-1).is_err());
 }
 

@@ -20,8 +20,10 @@ fn stats_follow_producers_and_verifications() {
 #[test]
 fn an_expiration_of_zero_is_an_invalid_config() {
     assert_eq!(ProducerConfig::default().validate(), Ok(()));
-    assert_eq!(ProducerConfig::default().with_expiration_ms(1).unwrap().validate(), Ok(()));
-    let error = ProducerConfig::default().with_expiration_ms(0).unwrap().validate().unwrap_err();
+    let config =
+        |ms| ProducerConfig::default().with_expiration(core::time::Duration::from_millis(ms));
+    assert_eq!(config(1).validate(), Ok(()));
+    let error = config(0).validate().unwrap_err();
     assert!(error.to_string().starts_with("expiration_ms is 0"), "{error}");
 }
 
