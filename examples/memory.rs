@@ -58,6 +58,7 @@ const API_VERSIONS: [[i16; 3]; 6] =
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
+#[derive(Default)]
 struct Log {
     end: i64,
     /// Record batches, keyed by their last offset plus one.
@@ -65,18 +66,6 @@ struct Log {
     // [
     producers: PartitionProducers,
     // ]
-}
-
-impl Default for Log {
-    fn default() -> Self {
-        Self {
-            end: 0,
-            batches: BTreeMap::new(),
-            // [
-            producers: PartitionProducers::new(rand::random()),
-            // ]
-        }
-    }
 }
 
 impl Log {

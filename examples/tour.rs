@@ -85,7 +85,8 @@ fn fetch(image: &mut ClusterImage) -> Result<Rows> {
 fn producer() -> Result<Rows> {
     use WriteOutcome::{NotStored, Stored};
     use kafka_coordination::producer::*;
-    let (mut connection, mut producers) = (ProducerConnection::new(), PartitionProducers::new(1));
+    let (mut connection, mut producers) =
+        (ProducerConnection::new(), PartitionProducers::default());
     // The log is empty, so there is nothing to replay.
     let (replay, mut end_offset) = (producers.begin_load(0, TIME)?, 0);
     producers.finish_load(replay, end_offset)?;
@@ -169,7 +170,8 @@ fn kraft() -> Result<Rows> {
 
 fn group(image: &mut ClusterImage) -> Result<Rows> {
     use kafka_coordination::group::*;
-    let (mut index, mut group) = (Subscriptions::new(1), GroupMetadata::new(1, MetadataHash::NONE));
+    let (mut index, mut group) =
+        (Subscriptions::default(), GroupMetadata::new(1, MetadataHash::NONE));
     index.subscribe("billing", ["orders"]);
     let mut heartbeat_after = |delta: &ImageDelta| -> Result<String> {
         if index.on_image_changes(&image.apply(delta)?, image).any(|id| id == "billing") {

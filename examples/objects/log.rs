@@ -111,7 +111,7 @@ impl Log {
     /// A log that is loaded at its first use.
     pub(crate) fn new(topic: &str, partition: i32) -> Self {
         // [
-        let mut queue = ProducerQueue::new(rand::random());
+        let mut queue = ProducerQueue::default();
         // This broker always leads, and has no leader epochs.
         queue.set_leadership(Some(-1));
         // ]

@@ -1,9 +1,9 @@
-//! Clients choose the keys of hash tables, so no default config has a seed that they can know.
+//! Clients choose the keys of hash tables, so no default has a seed that they can know.
 
 use kafka_coordination::fetch::CacheConfig;
-use kafka_coordination::group::GroupConfig;
 use kafka_coordination::group::offsets::OffsetsConfig;
-use kafka_coordination::producer::ProducerConfig;
+use kafka_coordination::group::{GroupConfig, Subscriptions};
+use kafka_coordination::producer::{PartitionProducers, ProducerConfig, ProducerQueue};
 use kafka_coordination::topology::TopologyConfig;
 use kafka_coordination::transaction::TransactionConfig;
 use std::fmt::Debug;
@@ -28,4 +28,11 @@ fn each_default_config_has_a_random_seed_with_std() {
         config.hash_seed = seed;
         config
     });
+}
+
+#[test]
+fn each_default_without_a_config_has_a_random_seed_with_std() {
+    check(|_, seed| PartitionProducers::new(seed));
+    check(|_, seed| ProducerQueue::<()>::new(seed));
+    check(|_, seed| Subscriptions::new(seed));
 }

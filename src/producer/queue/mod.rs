@@ -55,7 +55,7 @@ const DEFAULT_MAX_BYTES: usize = 16 << 20;
 /// use kafka_coordination::{Monotonic, Timestamp, WriteOutcome};
 ///
 /// let now = Timestamp::from_millis(1_000);
-/// let mut queue = ProducerQueue::new(rand::random());
+/// let mut queue = ProducerQueue::default();
 /// let replay = queue.begin_load(0, now)?;
 /// queue.finish_load(replay, 0)?;
 /// queue.set_leadership(Some(0));
@@ -111,9 +111,18 @@ pub struct ProducerQueue<T> {
     requests: Option<Box<Requests<T>>>,
 }
 
+impl<T> Default for ProducerQueue<T> {
+    /// As [`new`](Self::new), with a seed that is [random](crate#the-hash-seed) with the feature
+    /// `std`, and 0 without it.
+    fn default() -> Self {
+        Self::new(crate::random::default_hash_seed())
+    }
+}
+
 impl<T> ProducerQueue<T> {
     /// A follower that [needs a load](Self::needs_load), even if its log is empty. Clients choose
-    /// the keys of its hash table, so `hash_seed` is a random number.
+    /// the keys of its hash table, so `hash_seed` is a random number. With the feature `std`,
+    /// [`default`](Self::default) draws it.
     pub fn new(hash_seed: u64) -> Self {
         Self {
             partition: PartitionProducers::new(hash_seed),

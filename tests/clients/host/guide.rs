@@ -39,7 +39,7 @@ pub(crate) struct GuidePartition {
 
 impl GuidePartition {
     pub(crate) fn new() -> Self {
-        Self { storage: Storage::default(), producers: PartitionProducers::new(rand::random()) }
+        Self { storage: Storage::default(), producers: PartitionProducers::default() }
     }
 }
 

@@ -60,11 +60,11 @@ impl Broker {
     fn new(seed: u64) -> Self {
         let mut choices = Choices::new(seed);
         let image = with_new_ids(HostImage::random(&mut choices), &mut choices);
-        Self::with_image(image, choices, seed)
+        Self::with_image(image, choices)
     }
 
-    fn with_image(image: HostImage, choices: Choices, seed: u64) -> Self {
-        let shard = Shard::load(BTreeMap::new(), &image, seed);
+    fn with_image(image: HostImage, choices: Choices) -> Self {
+        let shard = Shard::load(BTreeMap::new(), &image);
         Self { choices, shard, log: BTreeMap::new(), images: vec![image], reported: 0 }
     }
 
@@ -108,7 +108,7 @@ impl Broker {
     /// The shard takes the latest image, and still gets the updates that are queued.
     fn load(&mut self) {
         let groups = self.log.iter().map(|(&id, record)| (id.into(), record.to_group()));
-        self.shard = Shard::load(groups.collect(), self.images.last().unwrap(), 7);
+        self.shard = Shard::load(groups.collect(), self.images.last().unwrap());
     }
 
     fn report_next_image(&mut self) {
@@ -204,7 +204,7 @@ fn no_order_of_images_rebalances_a_quiet_cluster() {
 
 /// The groups "f" and "g" subscribe to the first name, and no topic exists.
 fn with_two_groups() -> (Broker, Vec<String>) {
-    let mut broker = Broker::with_image(HostImage::default(), Choices::new(0), 0);
+    let mut broker = Broker::with_image(HostImage::default(), Choices::new(0));
     let topics = vec![String::from(NAMES[0])];
     for id in ["f", "g"] {
         broker.refresh(id, Some(topics.clone()), 0, false);

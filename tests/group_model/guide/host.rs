@@ -19,9 +19,9 @@ struct Shard {
 }
 
 impl Shard {
-    /// Call this after the replay, with the latest image and a random seed.
-    fn load(groups: BTreeMap<String, Group>, image: &impl MetadataImage, seed: u64) -> Self {
-        let mut subscriptions = Subscriptions::new(seed);
+    /// Call this after the replay, with the latest image.
+    fn load(groups: BTreeMap<String, Group>, image: &impl MetadataImage) -> Self {
+        let mut subscriptions = Subscriptions::default();
         // Only with this call does it recognise an older image before the next update.
         _ = subscriptions.refresh_all(image);
         for (id, group) in &groups {

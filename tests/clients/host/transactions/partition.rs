@@ -125,7 +125,7 @@ pub(super) struct Partition {
 }
 
 fn new_queue(key: &TopicPartition, leader_epoch: i32) -> ProducerQueue<Requester> {
-    let mut queue = ProducerQueue::new(rand::random());
+    let mut queue = ProducerQueue::default();
     queue.set_max_bytes(QUEUE_BYTES[usize::try_from(key.partition).unwrap()]);
     queue.set_leadership(Some(leader_epoch));
     queue
