@@ -107,12 +107,15 @@ fuzz_target!(|bytes: &[u8]| {
             10 => {
                 let start = input.integer().max(0);
                 let end = input.integer().max(start);
-                let _ = states.truncate(start, end);
+                let now = Timestamp::from_millis(0);
+                if input.byte() % 2 == 0 {
+                    states.rebuild(None, start..end, |_| None, now).unwrap();
+                    states.set_map_end_offset(end);
+                } else {
+                    states.on_log_start(start);
+                }
             }
             _ => {
-                if let Some(offset) = states.snapshot_due() {
-                    states.snapshot_written(offset);
-                }
                 states.has_late_transaction(Timestamp::from_millis(input.integer()));
                 states.last_stable_offset(input.integer(), input.integer());
             }

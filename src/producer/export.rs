@@ -42,9 +42,11 @@ pub struct ExportedProducers {
     pub map_end_offset: i64,
     /// The value of `map_end_offset` once `confirm_completed` was called for all of `unconfirmed`.
     pub end_offset: i64,
-    /// The offsets of the snapshot files, ascending.
+    /// The offsets of the snapshot files, in a state that an earlier release has stored. An export
+    /// leaves it empty, and an import ignores it.
     pub snapshots: Vec<i64>,
-    /// The offset of the snapshot that was written or loaded last.
+    /// The offset of the last snapshot, in a state that an earlier release has stored. An export has
+    /// 0, and an import ignores it.
     pub last_snapshot_offset: i64,
 }
 
@@ -149,8 +151,8 @@ impl ProducerStates {
             next_guard: self.verifications.next_guard(),
             map_end_offset: self.map_end_offset,
             end_offset: self.pending_map_end_offset,
-            snapshots: self.snapshots.iter().collect(),
-            last_snapshot_offset: self.snapshots.last_taken(),
+            snapshots: Vec::new(),
+            last_snapshot_offset: 0,
         }
     }
 
@@ -197,8 +199,6 @@ impl ProducerStates {
         states.map_end_offset = state.map_end_offset;
         states.seen_end_offset = state.end_offset;
         states.mark_restored();
-        states.snapshots.set_offsets(state.snapshots.iter().copied());
-        states.snapshots.set_last_taken(state.last_snapshot_offset);
         states.check_invariants(states.producer_ids());
         Ok(states)
     }
@@ -209,9 +209,8 @@ impl ExportedProducers {
         self.check_producers()?;
         self.check_transactions()?;
         self.check_verifications()?;
-        let offsets = [self.map_end_offset, self.end_offset, self.last_snapshot_offset];
-        let negative = offsets.iter().chain(&self.snapshots).find(|&&offset| offset < 0);
-        if let Some(&offset) = negative {
+        if let Some(offset) = [self.map_end_offset, self.end_offset].into_iter().find(|&it| it < 0)
+        {
             return Err(ProducerStateError::Offset { offset });
         }
         if self.unconfirmed.is_empty() && self.map_end_offset != self.end_offset {

@@ -1,7 +1,9 @@
 //! Which batches are accepted, the pending producer entries of an uncommitted append, and appends
 //! that another commit supersedes.
 
-use crate::log::{AppendOutcome, CLIENT, Log, OUT_OF_ORDER, data_batch, marker, transactional};
+use crate::log::{
+    AppendOutcome, CLIENT, Log, OUT_OF_ORDER, data_batch, marker, transactional, truncate_fully,
+};
 use kafka_coordination::producer::{
     Append, FirstSequence, MarkerKind, Origin, ProducerAppendError, ProducerBatch, ProducerConfig,
     ProducerEntry, ProducerVerdict, TransactionVersion, VerificationError,
@@ -31,7 +33,7 @@ fn the_first_sequence_of_an_unknown_producer_is_checked_as_configured() {
     for offset in [0, 40] {
         let log = |config| {
             let mut log = Log::new(config);
-            assert!(log.states.truncate_fully(offset).is_empty());
+            truncate_fully(&mut log.states, offset);
             log
         };
         let later = data_batch(1, 0, 17, 21, offset);

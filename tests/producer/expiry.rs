@@ -1,7 +1,8 @@
 //! Expiration and eviction of producers.
 
 use crate::log::{
-    AppendOutcome, Log, data_batch, kafka_config, marker, transactional, with_timestamp,
+    AppendOutcome, Log, data_batch, kafka_config, marker, transactional, truncate_fully,
+    with_timestamp,
 };
 use core::time::Duration;
 use kafka_coordination::producer::{
@@ -198,7 +199,7 @@ fn removed_producers_are_reported_whatever_removed_them() {
     let now = Timestamp::from_millis(5_000);
     assert_eq!(log.states.load_snapshot(5, [unexpired, expired], now), Ok(1));
     assert_eq!(removed_ids(&mut log), [1, 8], "the snapshot lacks producer 1, and 8 has expired");
-    assert!(log.states.truncate_fully(0).is_empty());
+    truncate_fully(&mut log.states, 0);
     assert_eq!(removed_ids(&mut log), [3], "truncation");
 
     let mut log = Log::new(expiring_after(0));

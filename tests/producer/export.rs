@@ -31,8 +31,12 @@ fn populated_state() -> ExportedProducers {
     log.complete_transactions();
     assert_eq!(log.append_as_follower(&abort_marker(3, 16)), AppendOutcome::Accepted);
     log.start_verification(7, 0, 0, EpochBump::Supported);
-    log.states.snapshot_written(12);
     log.states.export()
+}
+
+/// The state as an earlier release stored it.
+fn with_snapshots(state: ExportedProducers) -> ExportedProducers {
+    ExportedProducers { snapshots: vec![12], last_snapshot_offset: 12, ..state }
 }
 
 fn import(state: &ExportedProducers) -> Result<ProducerStates, ProducerStateError> {
@@ -48,13 +52,14 @@ fn import_error(change: fn(&mut ExportedProducers)) -> ProducerStateError {
 #[test]
 fn a_valid_state_is_imported() {
     let state = populated_state();
+    assert_eq!(import(&with_snapshots(state.clone())).unwrap().export(), state);
     let mut states = import(&state).unwrap();
     assert_eq!(states.export(), state);
-    assert_eq!((states.map_end_offset(), states.snapshot_due()), (16, None));
+    assert_eq!(states.map_end_offset(), 16);
     let (completed, last_stable_offset) = states.next_completed().unwrap();
     assert_eq!((completed.first_offset, last_stable_offset), (10, 0));
     states.confirm_completed();
-    assert_eq!((states.map_end_offset(), states.snapshot_due()), (17, Some(17)));
+    assert_eq!(states.map_end_offset(), 17);
 }
 
 #[test]
@@ -89,8 +94,8 @@ fn an_inconsistent_state_is_not_imported() {
         duplicate_verification,
         ProducerStateError::Verification { producer_id: 7, guard: 1 }
     );
-    let negative_snapshot = import_error(|it| it.snapshots.push(-4));
-    assert_eq!(negative_snapshot, ProducerStateError::Offset { offset: -4 });
+    let negative_end_offset = import_error(|it| it.end_offset = -4);
+    assert_eq!(negative_end_offset, ProducerStateError::Offset { offset: -4 });
     let invalid_offset_delta = import_error(|it| {
         let entry = it.producers[0].entry;
         let newest = entry.window().newest().unwrap();
@@ -206,7 +211,7 @@ fn a_state_is_rebuilt_from_stored_producer_entries() {
 #[cfg(feature = "serde")]
 #[test]
 fn the_serde_format_of_the_exported_state_is_stable() {
-    let mut state = populated_state();
+    let mut state = with_snapshots(populated_state());
     state.ongoing[0].position = Some(Position { segment_base_offset: 0, byte: 61 });
     crate::serde_check::assert_serde_format(&state, include_str!("exported.json"));
 }

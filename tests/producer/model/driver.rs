@@ -41,7 +41,6 @@ pub(crate) enum StepOutcome {
     Appended { pushes: Vec<PushedBatch>, append_outcome: AppendOutcome },
     Verified { producer: i64, response: Result<Option<Guard>, VerificationError> },
     Expired { removed: usize },
-    Snapshot(Option<i64>),
     Other,
 }
 
@@ -117,11 +116,8 @@ impl Driver {
                 StepOutcome::Other
             }
             Operation::Snapshot => {
-                let due = self.checked.states.snapshot_due();
-                if let Some(offset) = due {
-                    self.checked.call(&Call::WriteSnapshot(offset));
-                }
-                StepOutcome::Snapshot(due)
+                self.checked.call(&Call::EncodeSnapshot);
+                StepOutcome::Other
             }
         }
     }
