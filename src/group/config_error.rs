@@ -2,8 +2,8 @@
 
 use thiserror::Error;
 
-/// Why a [`GroupConfig`](super::GroupConfig) or an [`OffsetsConfig`](super::offsets::OffsetsConfig)
-/// is invalid. An error names a config by its Kafka name, or else by its `with_` method.
+/// Why a [`GroupConfig`](super::GroupConfig) is invalid. An error names a config by its Kafka name,
+/// or else by its `with_` method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum GroupConfigError {

@@ -4,7 +4,7 @@
 //! A consumer puts its [`Subscription`] into its `JoinGroup` request, and the leader of the group
 //! puts an [`Assignment`] for each member into its `SyncGroup` request. In a classic group the
 //! coordinator passes these bytes through; only offset expiration reads the
-//! [topics](subscribed_topics). When classic members are in a consumer group (KIP-848), the
+//! topics. When classic members are in a consumer group (KIP-848), the
 //! coordinator reads their subscriptions and writes their assignments itself.
 //!
 //! ```
@@ -34,6 +34,7 @@ use crate::codec::{
 };
 
 /// The highest version of subscriptions and assignments.
+#[doc(hidden)]
 pub const HIGHEST_VERSION: i16 = 3;
 
 /// The protocol type of consumers.
@@ -100,7 +101,7 @@ impl<'a> Element<'a> for TopicPartitions<'a> {
 #[allow(clippy::exhaustive_structs, reason = "the fields of all versions")]
 #[doc(alias = "ConsumerProtocolSubscription")]
 pub struct Subscription<'a> {
-    /// The version that the consumer wrote. A version above [`HIGHEST_VERSION`] is decoded with the
+    /// The version that the consumer wrote. A version above 3 is decoded with the
     /// fields of the highest version.
     pub version: i16,
     /// The topics' names.
@@ -169,6 +170,7 @@ impl<'a> Subscription<'a> {
 ///
 /// # Errors
 /// [`ProtocolError`]. Kafka then treats the group as subscribed to every topic.
+#[doc(hidden)]
 pub fn subscribed_topics(bytes: &[u8]) -> Result<List<'_, Text<'_>>, ProtocolError> {
     let mut reader = Reader::new(bytes);
     reader.int16("version")?;
@@ -183,7 +185,7 @@ pub fn subscribed_topics(bytes: &[u8]) -> Result<List<'_, Text<'_>>, ProtocolErr
 #[doc(alias = "ConsumerProtocolAssignment")]
 pub struct Assignment<'a> {
     /// The version. The coordinator writes the version of the member's [`Subscription`], at most
-    /// [`HIGHEST_VERSION`]. All versions have the same layout.
+    /// 3. All versions have the same layout.
     pub version: i16,
     /// The partitions. If a topic occurs twice, its last entry wins.
     pub partitions: List<'a, TopicPartitions<'a>>,

@@ -166,10 +166,10 @@ pub const NO_SEQUENCE: i32 = -1;
 /// panics.
 ///
 /// ```
-/// use kafka_coordination::producer::{MAX_SEQUENCE, increment};
+/// use kafka_coordination::producer::increment;
 ///
 /// assert_eq!(increment(5, 5), 10);
-/// assert_eq!(increment(MAX_SEQUENCE - 10, 20), 9);
+/// assert_eq!(increment(i32::MAX - 10, 20), 9);
 /// ```
 #[doc(alias = "incrementSequence")]
 pub const fn increment(sequence: i32, delta: i32) -> i32 {

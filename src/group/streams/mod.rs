@@ -126,11 +126,6 @@
 //!   endpoints again.
 //! - If an unknown member requests a shutdown in a leave heartbeat to an empty group, the
 //!   application is shut down at its next start.
-//!
-//! # Without a coordinator
-//!
-//! A host that stores groups itself can use the decision functions alone:
-//! [`StreamsHeartbeat::validate`], [`configure()`], the [`assignor`] and [`reconcile()`].
 
 pub mod assignor;
 
@@ -152,16 +147,21 @@ pub use barrier::{
     DescriptionEpochs, DescriptionEvent, TopologyDescription, TopologyEpochs, TopologyNode,
 };
 pub use config::{StreamsConfig, StreamsSettings};
-pub use configure::{ConfiguredSubtopology, ConfiguredTopology, TopologyError, configure};
+pub use configure::TopologyError;
+#[doc(hidden)]
+pub use configure::{ConfiguredSubtopology, ConfiguredTopology, configure};
 #[doc(hidden)]
 pub use describe::{InspectedStreamsGroup, InspectedStreamsMember};
 pub use describe::{StreamsGroupDescription, StreamsGroupState, StreamsMemberDescription};
+#[doc(hidden)]
 pub use reconcile::{Holder, TaskTarget, reconcile};
 pub use request::{
     EndpointPartitions, Status, StatusCode, StreamsGroupError, StreamsHeartbeat,
     StreamsHeartbeatResponse, TaskOffset,
 };
-pub use tasks::{CurrentTasks, OwnedTasks, Task, TaskList, TaskReport, TaskRole, Tasks};
+#[doc(hidden)]
+pub use tasks::{CurrentTasks, OwnedTasks};
+pub use tasks::{Task, TaskList, TaskReport, TaskRole, Tasks};
 
 pub(super) use config::EffectiveConfig;
 pub(super) use group::{Streams, StreamsGroup};

@@ -21,9 +21,11 @@ mod snapshot;
 mod voters_record;
 
 pub use crate::leader_epoch::OffsetAndEpoch;
+#[doc(hidden)]
+pub use batch::ControlBatch;
 pub use batch::{
-    BatchError, ControlBatch, MetadataBatch, MetadataBatches, encode_control_batch,
-    encode_data_batch, encode_log_batch,
+    BatchError, MetadataBatch, MetadataBatches, encode_control_batch, encode_data_batch,
+    encode_log_batch,
 };
 pub use control_log::{
     ControlLog, ControlLogError, EpochStartError, LogVoters, NextRead, NotReadError,
@@ -36,12 +38,14 @@ pub use control_record::{
     SnapshotHeader,
 };
 pub use decode::decode_log_batches;
-pub use history::{HistoryError, LogHistory, VoterHistory};
+pub use history::HistoryError;
+#[doc(hidden)]
+pub use history::{LogHistory, VoterHistory};
 pub use log_index::{BelowHighWatermark, LogIndex, LogPosition};
 pub use record_error::{EncodeError, RecordError};
 pub use snapshot::{
     MetadataSnapshotError, SnapshotReader, encode_snapshot_footer, encode_snapshot_header,
 };
-pub use voters_record::{
-    InvalidVoter, RecordEndpoint, RecordEndpoints, RecordVoter, VotersRecord, encode_voters,
-};
+#[doc(hidden)]
+pub use voters_record::encode_voters;
+pub use voters_record::{InvalidVoter, RecordEndpoint, RecordEndpoints, RecordVoter, VotersRecord};
