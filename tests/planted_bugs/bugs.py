@@ -57,7 +57,7 @@ BUGS = [
     ),
     swap("no fsync of sealed segments", LOG + "flush.rs", "sealed" + SYNC_EACH, "Ok(())"),
     skip("no fsync at a clean shutdown", LOG + "flush.rs", f"paths{SYNC_EACH}?;"),
-    swap("no fsync of an append", LOG + "flush_interval.rs", "disk::sync_file(file, &path)", "Ok(())"),
+    swap("no fsync of an append", LOG + "flush_interval.rs", "disk::sync_file(file, path)", "Ok(())"),
     skip("no fsync of a new segment's name", LOG + "flush_interval.rs", "paths.push(folder.clone());"),
     skip("a failed disk takes appends", LOG + "local.rs", "disk::check_not_failed()?;"),
     swap("a flush ignores a truncation", LOG + "flush.rs", "local.segments.generation == generation", "true"),
