@@ -1,11 +1,15 @@
 //! The starts that are refused, since an oversight would lose records or leave out a protection.
 
 use super::Args;
-use super::environment::{authorizer_variables, is_file_key, unmet_listener_variables};
+use super::environment::{
+    SecuredListener, authorizer_variables, is_file_key, unmet_listener_variables,
+};
 use super::unsupported::{NO_POLICIES, POLICY_KEYS};
 use crate::config::environment::Environment;
 use crate::config::file::{ConfigError, Problems};
+use crate::net::Listener;
 use kafka_coordination::lifecycle::MetaProperties;
+use std::sync::Arc;
 
 const RETENTION_KEYS: [&str; 3] =
     ["log.retention.hours", "log.retention.minutes", "log.retention.ms"];
@@ -40,15 +44,27 @@ fn check_ignored(args: &Args, problems: &mut Problems) {
 /// Refuses a variable that asks for a protection which the broker would not have. A script may have
 /// written the config file from these variables.
 fn check_variables(args: &Args, environment: &Environment, problems: &mut Problems) {
-    let is_met = |name: &str, needs_tls: bool, needs_sasl: bool| {
+    let is_met = |wanted: &SecuredListener<'_>| {
         // The listeners of a file are missing only after an error, which stops the start.
-        let Some(listeners) = &args.listeners else { return args.config_file.is_some() };
-        // Any listener may stand for one that the file has renamed.
-        let is_named = listeners.all.iter().any(|it| it.name == name);
-        let mut candidates = listeners.all.iter().filter(|it| it.name == name || !is_named);
+        let Some(listeners) = &args.listeners else {
+            return args.config_file.is_some() || !wanted.must_exist;
+        };
         // A member does not serve the listener of its controllers.
-        args.is_clustered() && name == args.cluster.controller_listener
-            || candidates.any(|it| (it.has_tls() || !needs_tls) && (it.has_sasl() || !needs_sasl))
+        if args.is_clustered() && wanted.name == args.cluster.controller_listener {
+            return true;
+        }
+        let is_secured = |it: &Arc<Listener>| {
+            (it.has_tls() || !wanted.needs_tls) && (it.has_sasl() || !wanted.needs_sasl)
+        };
+        let is_same = |it: &&Arc<Listener>| {
+            it.name == wanted.name || wanted.port == it.address.rsplit(':').next()
+        };
+        let mut same = listeners.all.iter().filter(is_same).peekable();
+        if same.peek().is_some() {
+            return same.all(is_secured);
+        }
+        // Any listener may stand for one that the file has renamed and moved.
+        !wanted.must_exist || listeners.all.iter().any(is_secured)
     };
     let lacks_authorizer =
         args.cluster.authorizer.is_none() && !problems.concerns("authorizer.class.name");

@@ -67,12 +67,15 @@ fn without_a_file_the_keys_of_a_file_are_refused() {
 #[test]
 fn only_the_variables_that_ask_for_security_are_refused() {
     const LISTENERS: &str = "KAFKA_LISTENERS";
+    const ADVERTISED: &str = "KAFKA_ADVERTISED_LISTENERS";
     const MAP: &str = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP";
     const AUTHORIZER: &str = "KAFKA_CFG_AUTHORIZER_CLASS_NAME";
     let named = (LISTENERS, "INNER://:1, outer://:2");
     for (variables, expected) in [
         (&[(LISTENERS, "PLAINTEXT://:1,SASL_PLAINTEXT://:2")][..], &[LISTENERS][..]),
         (&[named, (MAP, "INNER:PLAINTEXT, OUTER:ssl")], &[LISTENERS]),
+        (&[(ADVERTISED, "SASL_PLAINTEXT://host:2")], &[ADVERTISED]),
+        (&[(ADVERTISED, "PLAINTEXT://host:2")], &[]),
         (&[(AUTHORIZER, "StandardAuthorizer")], &[AUTHORIZER]),
         (&[named, (MAP, "INNER:PLAINTEXT,OUTER:PLAINTEXT,SSL:SSL")], &[]),
         (&[(AUTHORIZER, ""), ("KAFKA_NODE_ID", "1"), ("KAFKA_SASL_PASSWORD", "a")], &[]),
@@ -85,7 +88,7 @@ fn only_the_variables_that_ask_for_security_are_refused() {
 #[test]
 fn a_variable_passes_if_the_file_gives_its_listener_the_protection() {
     const FILE: &str = "\
-listeners=INNER://127.0.0.1:0,OUTER://127.0.0.2:0
+listeners=INNER://127.0.0.1:9092,OUTER://127.0.0.2:9093
 listener.security.protocol.map=INNER:PLAINTEXT,OUTER:SASL_PLAINTEXT
 sasl.enabled.mechanisms=PLAIN
 listener.name.outer.plain.sasl.jaas.config=\
@@ -104,10 +107,17 @@ org.apache.kafka.common.security.plain.PlainLoginModule required user_a=\"b\";
         (both, "INNER:SASL_PLAINTEXT,OUTER:SASL_PLAINTEXT", false),
         (both, "INNER:PLAINTEXT,OUTER:SASL_SSL", false),
         ("SSL://:2", "", false),
+        ("SASL_PLAINTEXT://:9093", "", true),
+        // Its clients would reach the listener without a login.
+        ("SASL_PLAINTEXT://:9092", "", false),
+        ("OUTER://:9092", "OUTER:SASL_PLAINTEXT", false),
     ] {
         let expected: &[_] = if passes { &[] } else { &["KAFKA_LISTENERS"] };
         assert_eq!(refused(listeners, map, FILE), expected, "{listeners}, {map}");
     }
+    let map = ["KAFKA_LISTENER_SECURITY_PROTOCOL_MAP"];
+    assert_eq!(refused("", "INNER:SASL_PLAINTEXT", FILE), map);
+    assert_eq!(refused("", "OUTER:SASL_PLAINTEXT,SSL:SSL", FILE), [""; 0]);
     // The file has the listener, and only its own mistake is reported.
     assert_eq!(refused("SSL://:2", "", "listeners=SSL://:x"), ["listeners"]);
 }
