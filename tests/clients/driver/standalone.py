@@ -34,7 +34,7 @@ class Example:
     """An example with a new directory, at an address that it keeps when it is started again."""
 
     def __init__(self, example: str, log: Path, *flags: str) -> None:
-        (port,), data = free_ports(1), directory(WORK, "standalone")
+        (port,), data = free_ports(1), directory(WORK, f"standalone/{log.stem}")
         self.data = Path(data)
         self.name, self.address, self._log = example, f"127.0.0.1:{port}", log
         arguments = {
