@@ -178,7 +178,7 @@ fn producers_that_wait_for_each_record_share_their_fsyncs() {
 fn offset_commits_and_the_states_of_transactions_share_their_fsyncs() {
     with_slow_disk(50, async |syncs| {
         let directory = Directory::new("shared-coordinators").unwrap();
-        let (test_broker, _, topic) = node(&directory, "").await;
+        let (test_broker, client, topic) = node(&directory, "").await;
         let write = move |mut client: Client, _| {
             let request = commit(&topic, 1);
             async move {
@@ -186,6 +186,9 @@ fn offset_commits_and_the_states_of_transactions_share_their_fsyncs() {
                 assert_eq!(committed(&mut client).await, 0);
             }
         };
+        // The first commit creates the coordinator's topic. As in Kafka, another one that comes
+        // meanwhile can get `COORDINATOR_LOAD_IN_PROGRESS`, which these clients do not retry.
+        write(client, 0).await;
         assert_shared(&test_broker, syncs, write).await;
 
         TransactionalProducer::init(test_broker.address, "first", 60_000).await.unwrap();
