@@ -301,11 +301,13 @@ async fn a_slow_fsync_times_no_offset_commit_out() {
     let directory = Directory::new("shared-commit").unwrap();
     let options = "--config offsets.commit.timeout.ms=10";
     let (test_broker, mut client, topic) = node(&directory, options).await;
-    let paused = test_broker.broker.replicas.pause_syncs().await;
     send(&mut client, &commit(&topic, 1)).await;
+    assert_eq!(committed(&mut client).await, 0);
+    let paused = test_broker.broker.replicas.pause_syncs().await;
+    send(&mut client, &commit(&topic, 2)).await;
     assert_waits(&mut client).await;
     let mut other = Client::connect(test_broker.address).await.unwrap();
-    assert_eq!(fetch_offset(&mut other, "group", &topic, false).await.unwrap(), (-1, 0));
+    assert_eq!(fetch_offset(&mut other, "group", &topic, false).await.unwrap(), (1, 0));
     drop(paused);
     assert_eq!(committed(&mut client).await, 0);
 }
