@@ -33,7 +33,8 @@ pub trait StreamCodec {
     /// bytes, at the end.
     ///
     /// # Errors
-    /// A message for the operator.
+    /// A message for the operator. After more than half of [`record_bytes_max`](Self::record_bytes_max),
+    /// the cleaner takes an error for a result that is too large, and keeps the batch whole if it can.
     fn compress(
         &self,
         compression: Compression,

@@ -37,7 +37,8 @@ pub enum CleanerError {
     /// or of its batch.
     #[error("offset {offset} is out of order")]
     OutOfOrder { offset: i64 },
-    /// The batch has a deleted key. Without its obsolete records it would exceed 2 GiB.
+    /// The batch has a deleted key. Without its obsolete records it would exceed 2 GiB, or the
+    /// codec's limit. It is not damaged.
     #[error("the batch at offset {offset} cannot be encoded without its obsolete records")]
     TooLarge { offset: i64 },
     /// The batches that were passed are not those of the segments.

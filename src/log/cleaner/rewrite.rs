@@ -62,7 +62,7 @@ impl Selection {
     }
 
     /// Replaces `out` with the batch of the records that stay. Returns `false` if it would exceed
-    /// `max_bytes`, or a field would overflow.
+    /// `max_bytes` or the codec's limit, or a field would overflow.
     ///
     /// Deviation: Kafka always takes the first record that stays for the base timestamp, and lets a
     /// delta wrap around. Here such a batch keeps its base timestamp, from which all deltas fit.
@@ -95,16 +95,22 @@ impl Selection {
             has_overflowed: false,
         };
         if let Some(codec) = codec.filter(|_| header.compression != Compression::None) {
-            let mut failure = None;
+            let (mut failure, mut filled_bytes) = (None, 0);
             let mut fill = |chunk: &mut Vec<u8>| {
                 let before = chunk.len();
                 if failure.is_none() {
                     failure = writer.write(chunk, before.saturating_add(CHUNK_BYTES)).err();
                 }
+                filled_bytes += (chunk.len() - before) as u64;
                 chunk.len() > before
             };
             let compressed = codec.compress(header.compression, core::mem::take(out), &mut fill);
-            *out = failure.map_or_else(|| compressed.map_err(DecodeError::Codec), Err)?;
+            failure.map_or(Ok(()), Err)?;
+            // A codec may limit its result as it limits a record, and none doubles the size of its input.
+            if compressed.is_err() && filled_bytes > codec.record_bytes_max() as u64 / 2 {
+                return Ok(false);
+            }
+            *out = compressed.map_err(DecodeError::Codec)?;
             if !writer.is_done() || !out.starts_with(&header_bytes) {
                 let message = "the codec has not appended all records to its output".into();
                 return Err(CleanerError::Codec { message });

@@ -23,7 +23,7 @@ use crate::storage::disk::{self, with_suffix};
 use crate::sync::lock;
 use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::log::{
-    BatchSummary, CleanedGroup, Cleaner, CleaningPlan, LogConfig, OffsetMap,
+    BatchSummary, CleanedGroup, Cleaner, CleanerError, CleaningPlan, LogConfig, OffsetMap,
 };
 use kafka_coordination::producer::RecordBatch;
 use kafka_coordination::{Timestamp, TopicPartition};
@@ -219,6 +219,14 @@ impl RoundInput {
     }
 }
 
+/// The reader reports `InvalidData` as damage, at which an operator would truncate the segment.
+fn cleaner_error(error: CleanerError) -> io::Error {
+    match error {
+        CleanerError::TooLarge { .. } => io::Error::new(ErrorKind::Unsupported, error),
+        _ => invalid(error),
+    }
+}
+
 fn suffixed(folder: &LogFolder, base: i64, extension: &str, suffix: &str) -> PathBuf {
     with_suffix(&file_path(&folder.path, base, extension), suffix)
 }
@@ -257,7 +265,7 @@ impl Round {
         let Self { input, cleaner } = self;
         let mut new = NewSegment::new(offsets.start, Timestamp::from_millis(0));
         input.read(log, offsets, |batch, codec| {
-            if let Some(kept) = cleaner.clean(batch, Some(codec)).map_err(invalid)? {
+            if let Some(kept) = cleaner.clean(batch, Some(codec)).map_err(cleaner_error)? {
                 new.index(&BatchSummary::read(kept).map_err(invalid)?, &input.config);
                 new.batches.extend_from_slice(kept);
             }
@@ -372,7 +380,9 @@ impl Log {
         self.local.cleaner.running_until = None;
         // Deletes the segments that expired during the round. The next retention check retries.
         let _ = self.delete_below_start(now);
-        if let Some(error) = error.filter(|it| it.kind() == ErrorKind::InvalidData) {
+        if let Some(error) =
+            error.filter(|it| matches!(it.kind(), ErrorKind::InvalidData | ErrorKind::Unsupported))
+        {
             self.stop_compaction();
             let TopicPartition { topic, partition, .. } = self.state.partition();
             warn!(%topic, partition, %error, "the log is not compacted until a restart");

@@ -15,7 +15,9 @@ use crate::storage::disk::injection::{self, Loss};
 use crate::sync::lock;
 use fixture::{Append, DELETE_RETENTION_MS, Fixture, KEY_COUNT, RETENTION_MS, Step, config, read};
 use kafka_coordination::broker::LogValidator;
+use kafka_coordination::log::CleanerError;
 use kafka_coordination::producer::{BatchHeader, Compression, RecordBatch, encode_records};
+use kafka_coordination::{Random as _, SeededRandom};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -309,25 +311,43 @@ fn a_batch_whose_keys_overflow_the_offset_map_takes_several_passes() {
     assert!(offsets(&fixture).is_empty());
 }
 
-/// A log whose cleaner may hold 1 MiB. It has the key 1, then a batch with the key 0 and 2 MiB for
-/// the key 2, and then tombstones for all three.
-fn with_large_record(compression: Compression) -> Fixture {
+type KeyValue<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// A log whose cleaner may hold 1 MiB.
+fn with_batches(compression: Compression, batches: &[&[KeyValue<'_>]]) -> Fixture {
     let mut config = config(false);
     config.config.topic.segment_bytes = 1;
     config.resources =
         Arc::new(LogResources { decompression_bytes: 1 << 20, ..LogResources::default() });
     let fixture = Fixture::new(config, true, "producer");
-    let large = vec![0; 2 << 20];
-    for records in [
-        &[(&[1][..], Some(&[0][..]))][..],
-        &[(&[0], Some(&[0])), (&[2], Some(&large))],
-        &[(&[0], None), (&[1], None), (&[2], None)],
-    ] {
+    for records in batches {
         let now = fixture.time();
         let batch = encode_records(BatchHeader::new(now), records.iter().copied()).unwrap();
         lock(&fixture.log).produce(&compressed_batch(&batch, compression), now).unwrap();
     }
     fixture
+}
+
+/// It has the key 1, then a batch with the key 0 and 2 MiB for the key 2, and then tombstones for all
+/// three.
+fn with_large_record(compression: Compression) -> Fixture {
+    let large = vec![0; 2 << 20];
+    let tombstones = [(&[0][..], None), (&[1], None), (&[2], None)];
+    let second = [(&[0][..], Some(&[0][..])), (&[2], Some(&large))];
+    with_batches(compression, &[&[(&[1], Some(&[0]))], &second, &tombstones])
+}
+
+/// It has the key 1, then a small batch of 400 records, and then `later`. Without its records of the key
+/// 0 that batch takes 1.6 MB: only they keep the other records' bytes within the window of gzip.
+fn with_growing_batch(later: &[KeyValue<'_>]) -> Fixture {
+    let mut random = SeededRandom::new(1);
+    let byte = |_| u8::try_from(random.below(256.try_into().unwrap())).unwrap();
+    let noise: Vec<_> = (0..8_000).map(byte).collect();
+    let padded = [vec![0; 20_000], noise.clone(), vec![0; 20_000]].concat();
+    let keys: Vec<_> = (0..200).map(|index| [2, index]).collect();
+    let pairs = keys.iter().map(|key| [(&[0][..], Some(&noise[..])), (key, Some(&padded))]);
+    let growing: Vec<_> = pairs.flatten().collect();
+    with_batches(Compression::Gzip, &[&[(&[1], Some(&[0]))], &growing, later])
 }
 
 /// Runs enough rounds to remove a tombstone, each after an update of the key 9. Returns the base
@@ -351,6 +371,26 @@ fn compact_thrice(fixture: &mut Fixture) -> Vec<(i64, i32)> {
 #[test]
 fn a_stored_record_above_the_limit_is_compacted() {
     assert_eq!(compact_thrice(&mut with_large_record(Compression::Gzip)), []);
+}
+
+#[test]
+fn a_batch_that_would_outgrow_the_codec_stays_whole() {
+    let mut fixture = with_growing_batch(&[(&[0], Some(&[1])), (&[1], None)]);
+    assert_eq!(compact_thrice(&mut fixture), [(1, 400), (401, 1)]);
+}
+
+/// If the round went on, a later one would remove the tombstone and keep the value that it deletes.
+#[test]
+fn a_deleted_key_in_a_batch_that_would_outgrow_the_codec_fails_the_round_and_is_no_damage() {
+    let mut fixture = with_growing_batch(&[(&[0], None)]);
+    let update = encode_records(BatchHeader::new(fixture.time()), [(&[8][..], None)]).unwrap();
+    lock(&fixture.log).produce(&update, fixture.time()).unwrap();
+    let error = compact(&fixture.log, fixture.time()).unwrap_err();
+    assert_eq!(error.to_string(), CleanerError::TooLarge { offset: 1 }.to_string());
+    assert!(!compact(&fixture.log, fixture.time()).unwrap(), "the log is skipped after a failure");
+    fixture.context.resources = Arc::default();
+    fixture.step(Step::ShutDown);
+    assert_eq!(compact_thrice(&mut fixture), [(0, 1), (1, 200)]);
 }
 
 #[test]
