@@ -8,6 +8,7 @@ use thiserror::Error;
 use super::batch::{
     Content, EndMarker, MarkerKind, ProducerBatch, decrement, increment, last_sequence,
 };
+use super::snapshot::SnapshotEntry;
 use super::transactions::CompletedTransaction;
 use crate::codec::{Malformed, Reader, VarlongWriter};
 use crate::time::Timestamp;
@@ -117,6 +118,21 @@ impl ProducerEntry {
     /// written last. It can decrease. -1 if there was neither.
     pub const fn last_timestamp(&self) -> Timestamp {
         self.last_timestamp
+    }
+
+    /// Takes the next entry of this producer in a snapshot. A negative last offset means that it has
+    /// no batch.
+    #[inline(always)]
+    pub(super) fn load(&mut self, from: &SnapshotEntry) {
+        self.epoch = from.producer_epoch;
+        self.coordinator_epoch = from.coordinator_epoch;
+        self.last_timestamp = Timestamp::from_millis(from.timestamp);
+        self.transaction = from.current_txn_first_offset.max(NO_OFFSET);
+        if from.last_offset >= 0 {
+            let &SnapshotEntry { last_sequence, last_offset, offset_delta, .. } = from;
+            let timestamp = self.last_timestamp;
+            self.window.push(CachedBatch { last_sequence, last_offset, offset_delta, timestamp });
+        }
     }
 
     /// Applies an accepted batch. The result is the producer's state once the batch is written.
@@ -274,29 +290,32 @@ impl ProducerEntry {
     ///
     /// # Errors
     /// [`ProducerEntryError`].
-    #[inline]
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, ProducerEntryError> {
+        let mut entry = Self::UNKNOWN;
+        entry.decode(bytes)?;
+        Ok(entry)
+    }
+
+    /// [`from_bytes`](Self::from_bytes), into an entry that has no batches.
+    #[inline]
+    pub(super) fn decode(&mut self, bytes: &[u8]) -> Result<(), ProducerEntryError> {
         let mut reader = Reader::new(bytes);
         let [version] = reader.array("version")?;
         if version != VERSION {
             return Err(ProducerEntryError::Version { version });
         }
-        let epoch = checked_field(reader.varlong("epoch")?, "epoch", NO_EPOCH)?;
+        self.epoch = checked_field(reader.varlong("epoch")?, "epoch", NO_EPOCH)?;
         let coordinator_epoch = reader.varlong("coordinator epoch")?;
-        let mut entry = Self {
-            epoch,
-            coordinator_epoch: checked_field(coordinator_epoch, "coordinator epoch", i32::MIN)?,
-            window: BatchWindow::EMPTY,
-            last_timestamp: Timestamp::from_millis(reader.varlong("timestamp")?),
-            transaction: checked_field(reader.varlong("transaction")?, "transaction", NO_OFFSET)?,
-        };
+        self.coordinator_epoch = checked_field(coordinator_epoch, "coordinator epoch", i32::MIN)?;
+        self.last_timestamp = Timestamp::from_millis(reader.varlong("timestamp")?);
+        self.transaction = checked_field(reader.varlong("transaction")?, "transaction", NO_OFFSET)?;
         let batches = reader.varlong("number of batches")?;
         let is_valid = usize::try_from(batches).is_ok_and(|batches| batches <= WINDOW);
         if !is_valid {
             let (field, value) = ("number of batches", batches);
             return Err(ProducerEntryError::Value { field, value });
         }
-        let mut previous = entry.delta_base();
+        let mut previous = self.delta_base();
         for _ in 0..batches {
             let offset_delta = checked_field(reader.varlong("offset delta")?, "offset delta", 0)?;
             let expected = previous.expected_next(offset_delta);
@@ -311,10 +330,10 @@ impl ProducerEntry {
                 offset_delta,
                 timestamp: Timestamp::from_millis(timestamps_ms.0.wrapping_add(timestamps_ms.1)),
             };
-            entry.window.push(previous);
+            self.window.push(previous);
         }
         match reader.len() {
-            0 => Ok(entry),
+            0 => Ok(()),
             count => Err(ProducerEntryError::Trailing { count }),
         }
     }
@@ -471,6 +490,12 @@ impl BatchWindow {
         })
     }
 
+    /// Whether a batch ends at this offset or above.
+    #[inline]
+    pub(super) fn reaches(&self, offset: i64) -> bool {
+        self.offsets_and_timestamps.iter().take(self.len()).any(|it| it.offset >= offset)
+    }
+
     /// The last sequence of the newest batch; -1 without batches.
     #[inline]
     pub fn last_sequence(&self) -> i32 {
@@ -495,7 +520,7 @@ impl BatchWindow {
     }
 
     /// Appends a batch. If five batches are cached, the oldest batch is dropped.
-    #[inline]
+    #[inline(always)]
     pub fn push(&mut self, batch: CachedBatch) {
         let at = usize::from(self.next_position);
         let fields = (

@@ -41,6 +41,29 @@ impl SlotIndex {
         Self { buckets: vec![EMPTY_BUCKET; buckets], len: 0 }
     }
 
+    /// The index of slots that have these hashes. Fails with the first slot that `is_same` as an
+    /// earlier one.
+    pub(super) fn from_hashes(
+        hashes: &[u32],
+        is_same: impl Fn(u32, u32) -> bool,
+    ) -> Result<Self, u32> {
+        let mut index = Self::with_capacity(hashes.len());
+        let slots = (0..u32::try_from(hashes.len()).unwrap_or(u32::MAX)).zip(hashes);
+        // Three slots in four get the bucket at which their probing starts. This pass reads no
+        // bucket, so it waits for no cache miss. The first of the slots that collide wins.
+        for (slot, &hash) in slots.clone().rev() {
+            index.set(index.probe_start(hash), Bucket { hash, slot });
+        }
+        for (slot, &hash) in slots {
+            if index.buckets.get(index.probe_start(hash)) == Some(&Bucket { hash, slot }) {
+                index.len += 1;
+            } else if !index.try_insert(hash, slot, |other| is_same(other, slot)) {
+                return Err(slot);
+            }
+        }
+        Ok(index)
+    }
+
     pub(super) const fn heap_bytes(&self) -> usize {
         heap::array::<Bucket>(self.buckets.capacity())
     }

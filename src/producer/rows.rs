@@ -10,10 +10,9 @@
 
 use alloc::vec::Vec;
 
-use super::entry::ProducerEntry;
 use super::replay::NOTHING_REPLAYED;
 use super::states::{ProducerStates, expiry_timestamp};
-use super::table::ProducerTable;
+use super::table::{ProducerTable, TableLoader};
 use super::transactions::OngoingTransaction;
 use crate::codec::{Reader, VarlongWriter, put_bytes, put_count};
 use crate::slab::existing;
@@ -84,20 +83,24 @@ impl ProducerStates {
             return None;
         }
         let mut ongoing = Vec::new();
-        let table = ProducerTable::try_from_fn(count, self.config.hash_seed, || {
+        let mut table = TableLoader::new(count as usize, self.config.hash_seed);
+        for _ in 0..count {
             let producer_id = reader.int64("producer id").ok().filter(|id| *id >= 0)?;
             let last_seen = append_time(Timestamp::from_millis(reader.int64("timestamp").ok()?));
-            let entry = ProducerEntry::from_bytes(reader.nullable_bytes("producer").ok()??).ok()?;
+            table.push(producer_id);
+            let (entry, timestamp) = existing(table.last_mut())?;
+            entry.decode(reader.nullable_bytes("producer").ok()??).ok()?;
             // The retry of a batch beyond the log's end would be acknowledged, and not stored.
-            let last_offsets = entry.window().iter().map(|batch| batch.last_offset);
-            if last_offsets.chain(entry.current_transaction()).any(|it| it >= end_offset) {
+            if entry.window().reaches(end_offset) || entry.current_transaction() >= Some(end_offset)
+            {
                 return None;
             }
             if let Some(first_offset) = entry.current_transaction() {
                 ongoing.push(OngoingTransaction { first_offset, producer_id, position: None });
             }
-            Some((producer_id, entry, expiry_timestamp(&self.config, &entry, last_seen)))
-        })?;
+            *timestamp = expiry_timestamp(&self.config, entry, last_seen);
+        }
+        let table = table.finish().ok()?;
         let is_valid = sort_transactions(&mut ongoing).is_none();
         let replayed_time = NOTHING_REPLAYED;
         is_valid.then_some(LoadedProducers { table, ongoing, end_offset, replayed_time })

@@ -37,42 +37,57 @@ struct Slot {
     entry: ProducerEntry,
 }
 
+/// Fills a table, and indexes it at the end: between the writes of the slots, a large index would not
+/// stay in the cache.
+#[derive(Debug)]
+pub(super) struct TableLoader {
+    table: ProducerTable,
+    hashes: Vec<u32>,
+}
+
+impl TableLoader {
+    pub(super) fn new(capacity: usize, seed: u64) -> Self {
+        let (slots, timestamps) = (PagedVec::with_capacity(capacity), Vec::with_capacity(capacity));
+        let table = ProducerTable { slots, timestamps, ..ProducerTable::new(seed) };
+        Self { table, hashes: Vec::with_capacity(capacity) }
+    }
+
+    /// Adds a producer that is unknown, and never expires.
+    #[inline(always)]
+    pub(super) fn push(&mut self, producer_id: i64) {
+        self.table.push(producer_id, &ProducerEntry::UNKNOWN, NEVER_EXPIRES);
+        self.hashes.push(self.table.hash(producer_id));
+    }
+
+    /// The entry and the timestamp of the producer that was added last. They are filled in place,
+    /// since the processor stalls on a copy of fields that it has just written.
+    #[inline(always)]
+    pub(super) fn last_mut(&mut self) -> Option<(&mut ProducerEntry, &mut i64)> {
+        let slot = self.table.slots.get_mut(self.hashes.len().checked_sub(1)?)?;
+        Some((&mut slot.entry, self.table.timestamps.last_mut()?))
+    }
+
+    /// Returns the table, or else an id that occurs twice.
+    pub(super) fn finish(self) -> Result<ProducerTable, i64> {
+        let Self { mut table, hashes } = self;
+        // A snapshot has up to five entries for a producer, and each had room.
+        table.truncate(hashes.len());
+        let id = |slot: u32| table.slots.get(slot as usize).map(|it| it.id);
+        let index = SlotIndex::from_hashes(&hashes, |one, other| id(one) == id(other));
+        table.index = index.map_err(|slot| id(slot).unwrap_or_default())?;
+        Ok(table)
+    }
+}
+
 impl ProducerTable {
     pub(super) fn new(seed: u64) -> Self {
-        Self::with_capacity(0, seed)
-    }
-
-    pub(super) fn with_capacity(producers: usize, seed: u64) -> Self {
         Self {
-            index: SlotIndex::with_capacity(producers),
+            index: SlotIndex::default(),
             hasher: FixedState::with_seed(seed),
-            slots: PagedVec::with_capacity(producers),
-            timestamps: Vec::with_capacity(producers),
+            slots: PagedVec::with_capacity(0),
+            timestamps: Vec::new(),
             is_sorted: true,
         }
-    }
-
-    /// A table of `count` producers, each with the id, the entry and the timestamp that `next`
-    /// returns. `None` if that fails, or if an id occurs twice.
-    #[inline]
-    pub(super) fn try_from_fn(
-        count: u32,
-        seed: u64,
-        mut next: impl FnMut() -> Option<(i64, ProducerEntry, i64)>,
-    ) -> Option<Self> {
-        let mut table = Self::with_capacity(count as usize, seed);
-        let mut hashes = Vec::with_capacity(count as usize);
-        for _ in 0..count {
-            let (producer_id, entry, timestamp) = next()?;
-            table.push(producer_id, &entry, timestamp);
-            hashes.push(table.hash(producer_id));
-        }
-        // Between the writes of the slots, a large index would not stay in the cache.
-        let id = |slot: u32| table.slots.get(slot as usize).map(|it| it.id);
-        for (slot, hash) in (0..).zip(hashes) {
-            table.index.try_insert(hash, slot, |other| id(other) == id(slot)).then_some(())?;
-        }
-        Some(table)
     }
 
     pub(super) const fn len(&self) -> usize {
@@ -216,7 +231,7 @@ impl ProducerTable {
     }
 
     /// Keeps the first `len` slots, and builds an index of that size. O(n).
-    pub(super) fn shrink_to(&mut self, len: usize) {
+    fn shrink_to(&mut self, len: usize) {
         self.truncate(len);
         self.index = SlotIndex::with_capacity(len);
         for slot in self.slots() {
@@ -350,9 +365,12 @@ mod tests {
 
     /// A full table of the ids from 0 on. Each producer's timestamp equals its id.
     fn table(producers: usize) -> ProducerTable {
-        let mut table = ProducerTable::with_capacity(producers, 7);
-        assert!((0..).take(producers).all(|id| table.insert(id, &ProducerEntry::UNKNOWN, id)));
-        table
+        let mut table = TableLoader::new(producers, 7);
+        for id in (0..).take(producers) {
+            table.push(id);
+            *table.last_mut().unwrap().1 = id;
+        }
+        table.finish().unwrap()
     }
 
     #[test]
@@ -364,14 +382,15 @@ mod tests {
     #[test]
     fn a_loaded_table_finds_each_producer_and_has_none_twice() {
         let load = |count: u32, distinct: i64| {
-            let mut ids = (0..distinct).cycle();
-            ProducerTable::try_from_fn(count, 7, || Some((ids.next()?, ProducerEntry::UNKNOWN, 5)))
+            let mut table = TableLoader::new(count as usize, 7);
+            (0..distinct).cycle().take(count as usize).for_each(|id| table.push(id));
+            table.finish()
         };
         for count in [0, 1, 128, 5_000] {
             let table = load(count, count.into()).unwrap();
             table.check();
             assert_eq!(table.slots(), 0..count);
-            assert!(load(count + 1, count.into()).is_none());
+            assert_eq!(load(count + 3, (count + 1).into()).err(), Some(0));
         }
     }
 
