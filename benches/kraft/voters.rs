@@ -48,7 +48,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         };
         measure(criterion, &format!("voters/to bytes/{size}"), case);
 
-        // A replica's records take these two passes. `VoterSet::decode` takes one.
+        // A replica's records take these two calls.
         let key = ControlRecordType::KRaftVoters.key();
         let case = || {
             let message = ControlMessage::decode(&key, black_box(&out)).expect("as written");

@@ -251,7 +251,7 @@ fn message_json(message: &ControlMessage<'_>) -> Value {
         ControlMessage::SnapshotHeader(record) => snapshot_header(*record),
         ControlMessage::SnapshotFooter(record) => json!({"version": record.version}),
         ControlMessage::KRaftVersion(record) => kraft_version(*record),
-        ControlMessage::Voters(record) => record_value(record),
+        ControlMessage::Voters(record, _) => record_value(record),
         _ => Value::Null,
     };
     json!({"type": type_name(Some(message.control_type())), "fields": fields})

@@ -305,8 +305,8 @@ fn strings_are_bounded_and_utf_8() {
     assert_eq!(error, Err(RecordError::Null { field: "host" }));
 }
 
-// `VoterSet::decode` takes one pass. It must agree with `VotersRecord::decode` followed by
-// `to_voter_set`.
+// `VoterSet::decode` and `ControlMessage::decode` take one pass. They must agree with
+// `VotersRecord::decode` followed by `to_voter_set`.
 #[test]
 fn voter_set_decode_agrees_with_voters_record_decode() {
     let mut written = Vec::new();
@@ -318,8 +318,13 @@ fn voter_set_decode_agrees_with_voters_record_decode() {
         for byte in [0, 1, 2, 3, 0x7f, 0x80, 0xff] {
             let mut corrupted = written.clone();
             corrupted[at] = byte;
-            let record = VotersRecord::decode(&mut corrupted.as_slice()).ok();
-            let set = record.and_then(|record| record.to_voter_set().ok());
+            let record = VotersRecord::decode(&mut corrupted.as_slice());
+            let message = ControlMessage::decode(&ControlRecordType::KRaftVoters.key(), &corrupted);
+            assert_eq!(
+                message.map(|it| it.to_record()),
+                record.map(|it| Ok(ControlRecord::Voters(it.to_voter_set()?))),
+            );
+            let set = record.ok().and_then(|record| record.to_voter_set().ok());
             assert_eq!(VoterSet::decode(&mut corrupted.as_slice()).ok(), set, "{byte} at {at}");
         }
     }

@@ -156,15 +156,15 @@ pub enum ControlMessage<'a> {
     SnapshotFooter(SnapshotFooterRecord),
     /// A `KRaftVersionRecord`, whose feature level may be unsupported.
     KRaftVersion(KRaftVersionRecord),
-    /// The voters.
-    Voters(VotersRecord<'a>),
+    /// The voters, and the result of their [`to_voter_set`](VotersRecord::to_voter_set).
+    Voters(VotersRecord<'a>, Result<VoterSet, InvalidVoter>),
 }
 
 impl<'a> ControlMessage<'a> {
     /// Reads a control record of the quorum's log or of its snapshots. Bytes after the message are
     /// ignored, as in Kafka.
     ///
-    /// Only a leader change allocates, bounded by the size of the value. O(bytes).
+    /// Only a leader change and voters allocate, bounded by the size of the value. O(bytes).
     ///
     /// # Errors
     /// [`RecordError`].
@@ -184,7 +184,10 @@ impl<'a> ControlMessage<'a> {
             Some(ControlRecordType::KRaftVersion) => {
                 Self::KRaftVersion(KRaftVersionRecord::decode(value)?)
             }
-            Some(ControlRecordType::KRaftVoters) => Self::Voters(VotersRecord::decode(value)?),
+            Some(ControlRecordType::KRaftVoters) => {
+                let (record, voters) = VotersRecord::decode_with_set(value)?;
+                Self::Voters(record, voters)
+            }
             Some(ControlRecordType::Abort | ControlRecordType::Commit) | None => {
                 return Err(RecordError::Type { type_id });
             }
@@ -198,7 +201,7 @@ impl<'a> ControlMessage<'a> {
             Self::SnapshotHeader(_) => ControlRecordType::SnapshotHeader,
             Self::SnapshotFooter(_) => ControlRecordType::SnapshotFooter,
             Self::KRaftVersion(_) => ControlRecordType::KRaftVersion,
-            Self::Voters(_) => ControlRecordType::KRaftVoters,
+            Self::Voters(..) => ControlRecordType::KRaftVoters,
         }
     }
 
@@ -223,7 +226,7 @@ impl<'a> ControlMessage<'a> {
             Self::KRaftVersion(record) => {
                 ControlRecord::KRaftVersion(KRaftVersion::from_level(record.kraft_version)?)
             }
-            Self::Voters(record) => ControlRecord::Voters(record.to_voter_set()?),
+            Self::Voters(_, voters) => ControlRecord::Voters(voters.clone()?),
         })
     }
 }

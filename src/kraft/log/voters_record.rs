@@ -63,16 +63,36 @@ impl<'a> VotersRecord<'a> {
     /// # Errors
     /// [`RecordError`].
     pub fn decode(bytes: &mut &'a [u8]) -> Result<Self, RecordError> {
+        let validate = |reader: &mut Reader<'a>, count| {
+            (0..count).try_for_each(|_| read_voter(reader, RecordEndpoints::read).map(drop))
+        };
+        Self::decode_with(bytes, validate).map(|(record, ())| record)
+    }
+
+    /// [`decode`](Self::decode) and [`to_voter_set`](Self::to_voter_set), in one pass if the voters
+    /// are valid.
+    pub(super) fn decode_with_set(
+        bytes: &mut &'a [u8],
+    ) -> Result<(Self, Result<VoterSet, InvalidVoter>), RecordError> {
+        Ok(match Self::decode_with(bytes, read_voter_set) {
+            Ok((record, voters)) => (record, Ok(voters)),
+            Err(invalid) => (Self::decode(bytes)?, Err(invalid)),
+        })
+    }
+
+    /// `read_voters` reads the voters, given their count. An error leaves `bytes` as they are.
+    fn decode_with<T, E: From<RecordError> + From<Malformed>>(
+        bytes: &mut &'a [u8],
+        read_voters: impl FnOnce(&mut Reader<'a>, usize) -> Result<T, E>,
+    ) -> Result<(Self, T), E> {
         let mut reader = Reader::new(bytes);
         let version = reader.int16("version")?;
         let count = read_count(&mut reader, "voters", MIN_VOTER_BYTES)?;
-        let voters = reader;
-        for _ in 0..count {
-            read_voter(&mut reader, RecordEndpoints::read)?;
-        }
+        let record = Self { version, count, voters: reader };
+        let voters = read_voters(&mut reader, count)?;
         reader.skip_tagged_fields()?;
         *bytes = reader.rest();
-        Ok(Self { version, count, voters })
+        Ok((record, voters))
     }
 
     /// The record's version field, which Kafka writes as 0, and ignores.
@@ -244,13 +264,7 @@ impl VoterSet {
     /// # Errors
     /// [`InvalidVoter`].
     pub fn decode(bytes: &mut &[u8]) -> Result<Self, InvalidVoter> {
-        let mut reader = Reader::new(bytes);
-        reader.int16("version")?;
-        let count = read_count(&mut reader, "voters", MIN_VOTER_BYTES)?;
-        let voters = read_voter_set(&mut reader, count)?;
-        reader.skip_tagged_fields()?;
-        *bytes = reader.rest();
-        Ok(voters)
+        VotersRecord::decode_with(bytes, read_voter_set).map(|(_, voters)| voters)
     }
 
     /// Appends to `out` the `VotersRecord` of this set. Voters are sorted by id, and endpoints by
