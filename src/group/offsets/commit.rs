@@ -76,11 +76,12 @@ impl OffsetStore {
             let bytes = context.new_group_bytes + Self::new_group_bytes(commit.group_id);
             Usage { groups: 1, ..Usage::bytes(bytes) }
         };
-        let check_limits = |group| {
-            context.quota.check(self.added_usage(commit, group, producer_id.is_some()) + new_group)
+        let check_limits = |looks_up| {
+            let added = self.added_usage(commit, existing_key, looks_up, producer_id.is_some());
+            context.quota.check(added + new_group)
         };
         // Fast path: if the limits allow even counting all offsets as new, skip their lookups.
-        let checked = check_limits(None).or_else(|_| check_limits(existing_key));
+        let checked = check_limits(false).or_else(|_| check_limits(true));
         checked.map_err(OffsetsError::Limit).inspect_err(log_error)?;
         // Deviation: Kafka's sum overflows instead of saturating, so an offset that is to be kept
         // forever expires at once.
@@ -128,11 +129,13 @@ impl OffsetStore {
         Ok((rejected, renews_session))
     }
 
-    /// Returns the offsets and bytes that a commit adds to the group with this key. O(partitions).
+    /// Returns the offsets and bytes that a commit adds to the group with this key. Unless it `looks_up`
+    /// the stored offsets, it counts each as new. O(partitions).
     fn added_usage(
         &self,
         commit: &CommitOffsets<'_>,
         group: Option<GroupKey>,
+        looks_up: bool,
         is_transactional: bool,
     ) -> Usage {
         let expires = commit.retention_ms.is_some_and(|ms| ms != -1);
@@ -142,11 +145,11 @@ impl OffsetStore {
                 && Slot::is_same_page(one.partition, next.partition)
         };
         let (mut added, mut freed) = (Usage::NONE, 0);
-        let stored = self.find_group(commit.group_id.into()).and_then(|key| self.groups.get(key));
+        let stored = group.and_then(|key| self.groups.get(key));
         for chunk in commit.offsets.chunk_by(same_page) {
             let [first, ..] = chunk else { continue };
             let (name, topic) = (first.topic, self.find_topic(first.topic.into()));
-            let keys = group.zip(topic);
+            let keys = group.zip(topic).filter(|_| looks_up);
             let before = added.offsets;
             for offset in chunk {
                 let partition = offset.partition;
@@ -390,7 +393,7 @@ mod tests {
         let quota = Quota { limits: Limits::default(), used, pending_bytes: 0, loaded: used };
         let context = CommitContext { producer, time, quota, new_group_bytes: 0 };
         let (group, mut records) = (store.find_group(commit.group_id.into()), Records::default());
-        let charge = store.added_usage(commit, group, producer.is_some());
+        let charge = store.added_usage(commit, group, true, producer.is_some());
         store.commit(commit, None, &context, &mut records).unwrap();
         store.clear_undo_log();
         (charge, records.iter().map(|(key, value)| key.len() + value.unwrap().len()).sum())
@@ -452,7 +455,9 @@ mod tests {
                 let (producer, retention_ms) = ((kind == 0).then_some(PRODUCER), (kind == 1).then_some(5));
                 commit_offsets(store, &request(group_id, None, &[]), None);
                 let commit = request(group_id, retention_ms, offsets);
-                let (before, fast) = (store.usage(), store.added_usage(&commit, None, kind == 0));
+                let group = store.find_group(commit.group_id.into());
+                let fast = store.added_usage(&commit, group, false, kind == 0);
+                let before = store.usage();
                 let (exact, _) = commit_offsets(store, &commit, producer);
                 let used = store.usage();
                 for charged in [before + fast, before + exact] {
