@@ -220,7 +220,9 @@ public final class Comparison {
     /** Runs the bench, and returns its time for the case. `--list` skips the Criterion measurements. */
     private static double crate(Operation operation, int size) throws IOException, InterruptedException {
         String name = operation.crate.replace("#", Integer.toString(size));
-        Process bench = new ProcessBuilder("cargo", "bench", "--quiet", "--features", "access,cluster,share", "--bench",
+        // With `wire`, the build takes several times as long.
+        String features = operation.bench.equals("partition") ? "wire" : "";
+        Process bench = new ProcessBuilder("cargo", "bench", "--quiet", "--features", features, "--bench",
             operation.bench, "--", "--list", "--exact", name)
             .redirectError(ProcessBuilder.Redirect.INHERIT)
             .start();
