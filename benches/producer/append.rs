@@ -1,7 +1,9 @@
 //! Appending one client batch: in sequence, as a duplicate, and from a new producer.
 
-use crate::timing::measure;
+use crate::timing::{is_measuring, measure};
 use criterion::Criterion;
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
     Attempt, Content, Origin, ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict,
@@ -37,6 +39,18 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             assert!(append(&mut states, producer, sequences[producer as usize] - 3));
         };
         measure(criterion, &name, case);
+
+        // For scale: the same order and the same entries, in a general hash table.
+        let name = format!("append/bare lookup/{producers}");
+        let count = if is_measuring(&name) { producers } else { 1 };
+        let mut entries = HashMap::with_hasher(FixedState::with_seed(0x5eed));
+        entries.extend((0..count).map(|id| (id, *states.producer(id).expect("it has appended"))));
+        let mut order = RandomOrder::new(count);
+        measure(criterion, &name, || {
+            let producer = order.next();
+            let sequence = sequences[producer as usize] - 3;
+            assert!(black_box(entries[&producer].window().find(sequence, sequence)).is_some());
+        });
     }
     new_producers(criterion);
 }

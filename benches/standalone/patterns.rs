@@ -14,7 +14,8 @@ use kafka_coordination::{
 use std::cell::LazyCell;
 use std::time::{Duration, Instant};
 
-const TOPICS: usize = 100_000;
+/// A small cluster, a usual one, and ten times that.
+const TOPICS: [usize; 3] = [100, 10_000, 100_000];
 const SAMPLES: usize = 5;
 /// The worst resolutions would take hours, and their later steps are like these.
 const MAX_STEPS: usize = 100;
@@ -50,9 +51,9 @@ fn irregular(seed: usize, len: usize, letters: [char; 2]) -> String {
 }
 
 /// Each name has 249 bytes.
-fn image() -> ClusterImage {
+fn image(topics: usize) -> ClusterImage {
     let (mut image, mut delta) = (ClusterImage::new(), ImageDelta::new(0));
-    for (number, id) in (0..TOPICS).zip(1..) {
+    for (number, id) in (0..topics).zip(1..) {
         let rest = irregular(number * 7, 235, ['a', 'b']);
         let name = format!("tenant-{:03}.{:02}.{rest}", number / 100, number % 100);
         delta.create_topic(TopicId::from_u128(id), name.as_str());
@@ -122,16 +123,20 @@ fn list(id: &str, regex: &str) -> Duration {
 }
 
 pub(crate) fn longest_calls() {
-    let image = LazyCell::new(image);
+    let images = LazyCell::new(|| TOPICS.map(|topics| (topics, image(topics))));
     let ids =
         [("ASCII", irregular(0, 32_000, ['a', 'b'])), ("other", irregular(0, 16_000, ['a', 'é']))];
     for (name, regex) in patterns() {
         if !is_measuring(&format!("patterns/{name}")) {
             continue;
         }
-        let samples = [(); SAMPLES].map(|()| subscribe(&image, &regex));
-        print_median(&format!("patterns/{name}/heartbeat"), samples.iter().map(|it| it.0), 1);
-        print_median(&format!("patterns/{name}/longest step"), samples.iter().map(|it| it.1), 1);
+        for (topics, image) in &*images {
+            let samples = [(); SAMPLES].map(|()| subscribe(image, &regex));
+            let (heartbeats, steps) =
+                (samples.iter().map(|it| it.0), samples.iter().map(|it| it.1));
+            print_median(&format!("patterns/{name}/heartbeat/{topics}"), heartbeats, 1);
+            print_median(&format!("patterns/{name}/longest step/{topics}"), steps, 1);
+        }
         for (kind, id) in &ids {
             let samples = (0..SAMPLES).map(|_| list(id, &regex));
             print_median(&format!("patterns/{name}/{kind} id"), samples, 1);

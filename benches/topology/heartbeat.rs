@@ -3,9 +3,11 @@
 
 use crate::timing::measure;
 use criterion::Criterion;
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
 use kafka_coordination::topology::{
-    Belief, Fencing, Groups, Heartbeat, Life, Plugin, StreamsGroup, TopologyConfig, TopologyEpoch,
-    TopologyManager,
+    BackoffWindow, Belief, Fencing, Groups, Heartbeat, Life, Plugin, StreamsGroup, TopologyConfig,
+    TopologyEpoch, TopologyManager,
 };
 use kafka_coordination::{ErrorCode, Monotonic};
 use rand_pcg::Pcg32;
@@ -72,6 +74,14 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             assert!(!black_box(manager.heartbeat(&request, &LiveGroups, &mut random, now)));
         };
         measure(criterion, &format!("topology heartbeat/in backoff/{groups}"), case);
+
+        // For scale: the same order and the same windows, in a general hash table.
+        let window = BackoffWindow { epoch: EPOCH, attempts: 0, ends: Monotonic::from_millis(2) };
+        let mut windows = HashMap::with_hasher(FixedState::with_seed(0x5eed));
+        windows.extend(group_ids.iter().map(|id| (id.clone(), window)));
+        let case = || assert_eq!(black_box(windows[&group_ids[order.next()]].epoch), EPOCH);
+        measure(criterion, &format!("topology heartbeat/bare lookup/{groups}"), case);
+        drop(windows);
 
         // The clock advances by more than the longest backoff window before each heartbeat.
         let mut now = 0;
