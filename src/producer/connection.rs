@@ -60,6 +60,8 @@ impl ProducerConnection {
     ///
     /// `topic` is the topic's name, also if the request has only its id. If you do not know that id,
     /// close the connection in place of a response, since its batch cannot be noted under the name.
+    /// Two logs must never share a `topic` and a `partition`, or a success in one would let a batch
+    /// overtake a failed one in the other.
     ///
     /// # Errors
     /// `INVALID_RECORD`, also for a control batch, or `CORRUPT_MESSAGE`. Clients retry after the
