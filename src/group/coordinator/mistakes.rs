@@ -140,7 +140,7 @@ impl Call {
             Self::Resolved => warn!(
                 waits_for = "GroupCoordinator::resolved",
                 "consumers with a regular expression get no topics: either the lookup is slow, or \
-                 the host does not call resolved"
+                 the host does not call resolved, or advance and report of its Resolver"
             ),
             Self::ImageChanged => warn!(
                 host_must = "GroupCoordinator::image_changed",
