@@ -211,7 +211,9 @@ public final class Comparison {
             .measurementTime(TimeValue.milliseconds(100))
             // The GC options of Kafka's start script.
             .jvmArgs("-Xms" + heap, "-Xmx" + heap, "-XX:+AlwaysPreTouch", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
-                "-XX:InitiatingHeapOccupancyPercent=35")
+                "-XX:InitiatingHeapOccupancyPercent=35",
+                // JMH would print a warning for each fork.
+                "--sun-misc-unsafe-memory-access=allow")
             .shouldFailOnError(true)
             .verbosity(VerboseMode.SILENT)
             .build()).runSingle().getPrimaryResult().getStatistics().getPercentile(50);
