@@ -70,12 +70,20 @@ fn only_the_variables_that_ask_for_security_are_refused() {
     const ADVERTISED: &str = "KAFKA_ADVERTISED_LISTENERS";
     const MAP: &str = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP";
     const AUTHORIZER: &str = "KAFKA_CFG_AUTHORIZER_CLASS_NAME";
+    const INTER_BROKER: &str = "KAFKA_SECURITY_INTER_BROKER_PROTOCOL";
     let named = (LISTENERS, "INNER://:1, outer://:2");
     for (variables, expected) in [
         (&[(LISTENERS, "PLAINTEXT://:1,SASL_PLAINTEXT://:2")][..], &[LISTENERS][..]),
         (&[named, (MAP, "INNER:PLAINTEXT, OUTER:ssl")], &[LISTENERS]),
         (&[(ADVERTISED, "SASL_PLAINTEXT://host:2")], &[ADVERTISED]),
         (&[(ADVERTISED, "PLAINTEXT://host:2")], &[]),
+        // `docker --env-file` keeps quotes.
+        (&[(LISTENERS, r#""SASL_PLAINTEXT://:2""#)], &[LISTENERS]),
+        (&[named, (MAP, "'OUTER:SSL'")], &[LISTENERS]),
+        (&[(LISTENERS, r#""PLAINTEXT://:2""#)], &[]),
+        (&[("KAFKA_CFG_LISTENERS", "C://:2"), (MAP, "C:SASL_SSL")], &["KAFKA_CFG_LISTENERS"]),
+        (&[(INTER_BROKER, "SASL_SSL")], &[INTER_BROKER]),
+        (&[(INTER_BROKER, "PLAINTEXT")], &[]),
         (&[(AUTHORIZER, "StandardAuthorizer")], &[AUTHORIZER]),
         (&[named, (MAP, "INNER:PLAINTEXT,OUTER:PLAINTEXT,SSL:SSL")], &[]),
         (&[(AUTHORIZER, ""), ("KAFKA_NODE_ID", "1"), ("KAFKA_SASL_PASSWORD", "a")], &[]),
