@@ -5,6 +5,9 @@ creates a topic, of which one in three is compacted, and writes to it idempotent
 protocol in turn. One of 60 transactional ids aborts a transaction and commits one, both with the group's offsets and
 with records for a lasting topic, whose retention is 20 seconds. The round then deletes its group and its topic.
 
+A broker also remembers its recent senders by count, which these clients alone would take hours to reach. So in each
+round 500 further senders end a transaction that does not exist.
+
 The script prints the mean resident memory of each fifth of the run, without the pages of the program's file, which the
 system loads and drops as it likes.
 

@@ -1,5 +1,7 @@
 """churn.py BROKER SECONDS tidy|abandon: begins a round of new clients each second, and prints the number of rounds."""
 
+import socket
+import struct
 import sys
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -15,6 +17,9 @@ COMPACTION = {"cleanup.policy": "compact", "delete.retention.ms": "10000", "segm
 THREADS = 8
 TRANSACTIONAL_IDS = 60
 TIMEOUT_SECONDS = 60
+# A broker remembers up to 100,000 senders, so with this many in a round that table is full within four minutes.
+SENDERS = 500
+END_TXN = 26
 
 
 def check_delivery(error: KafkaError | None, _: Message) -> None:
@@ -33,6 +38,20 @@ def write(producer: Producer, topics: list[str]) -> None:
 def wait(futures: dict[str, Future]) -> None:
     for future in futures.values():
         future.result(TIMEOUT_SECONDS)
+
+
+def end_unknown_transactions(broker: str, number: int) -> None:
+    """Each request has a new sender, at far less cost than a client."""
+    host, port = broker.split(":")
+    with socket.create_connection((host, int(port)), TIMEOUT_SECONDS) as connection:
+        for producer_id in range(number * SENDERS, (number + 1) * SENDERS):
+            request = struct.pack(">hhihh7sqh?", END_TXN, 0, 0, -1, 7, b"unknown", producer_id, 0, False)
+            connection.sendall(struct.pack(">i", len(request)) + request)
+        with connection.makefile("rb") as responses:
+            for _ in range(SENDERS):
+                _size, _correlation_id, _throttle_ms, error = struct.unpack(">iiih", responses.read(14))
+                if error != KafkaError.INVALID_PRODUCER_ID_MAPPING:
+                    raise RuntimeError(f"the end of an unknown transaction has the error {error}")
 
 
 def run_round(common: dict[str, str], steady: Producer, number: int, abandons: bool) -> None:
@@ -59,6 +78,7 @@ def run_round(common: dict[str, str], steady: Producer, number: int, abandons: b
         copier.send_offsets_to_transaction(positions, consumer.consumer_group_metadata(), TIMEOUT_SECONDS)
         end(TIMEOUT_SECONDS)
     consumer.close()
+    end_unknown_transactions(common["bootstrap.servers"], number)
     if not abandons:
         wait(admin.delete_consumer_groups([name]))
     wait(admin.delete_topics([name]))
