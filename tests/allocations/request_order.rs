@@ -62,3 +62,15 @@ fn the_last_fifty_thousand_senders_are_remembered_in_bounded_memory() {
     assert!(is_late(&mut order, &given_up, 150_001..150_002));
     assert!(!is_late(&mut order, &given_up, 0..1));
 }
+
+#[test]
+fn forgetting_senders_allocates_no_new_table() {
+    let mut order = RequestOrder::new(7);
+    let connection = order.accept();
+    let mut bytes_from = |first| {
+        let send = || assert!(!is_late(&mut order, &connection, first..first + 1_000));
+        allocation_counter::measure(send).bytes_total
+    };
+    let bytes: Vec<_> = (0..101_000).step_by(1_000).map(&mut bytes_from).collect();
+    assert_eq!(bytes[100], bytes[99]);
+}
