@@ -264,10 +264,6 @@ impl<T: Named<N>, K: Copy + From<u32> + Into<u32>, N: AsRef<[u8]> + ?Sized> Name
         let name = name.as_ref();
         let is_named =
             |&key: &u32| self.entries.get(key).is_some_and(|it| it.name().as_ref() == name);
-        // Many groups have one member. Its name then needs no hash, and the index no cache miss.
-        if self.slot_count() == 1 {
-            return is_named(&0).then(|| K::from(0));
-        }
         self.index.find(hash_name(&self.hasher, name), is_named).copied().map(K::from)
     }
 
