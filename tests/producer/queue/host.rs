@@ -90,9 +90,12 @@ impl<T, H: Host<T>> Partition<T, H> {
 fn read_log<I: Iterator<Item = std::io::Result<Vec<u8>>>>(
     mut replay: ProducerReplay,
     checkpoint: Option<&[u8]>,
+    log: Range<i64>,
     read_from: impl FnOnce(i64) -> I,
 ) -> Result<ProducerReplay, Box<dyn Error>> {
-    for batches in read_from(checkpoint.map_or(Ok(0), |it| replay.restore(it))?) {
+    let from = checkpoint.map_or(Ok(log.start), |it| replay.restore(it))?;
+    // If the read failed for a stale checkpoint's offset, `finish_load` would never delete that file.
+    for batches in read_from(from.min(log.end)) {
         replay.push(&batches?)?;
     }
     Ok(replay)

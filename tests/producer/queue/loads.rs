@@ -71,6 +71,24 @@ fn a_damaged_checkpoint_is_deleted_and_fails_no_batch() {
 }
 
 #[test]
+fn a_checkpoint_beyond_the_end_of_the_log_is_deleted() {
+    let mut disk = with_checkpoint();
+    disk.truncate(2);
+    disk.high_watermark = 2;
+    let mut broker = Broker::leading(disk);
+    (1..3).for_each(|it| broker.send(1, transactional(7, 0, it)));
+    assert_eq!(broker.commit(), [Ok(1), Ok(2)]);
+    assert_eq!((broker.disk().end(), &broker.disk().checkpoint), (3, &None));
+}
+
+#[test]
+fn a_load_without_a_checkpoint_begins_at_the_start_of_the_log() {
+    let mut broker = Broker::leading(Disk { start: 5, checkpoint: None, ..with_checkpoint() });
+    broker.send(1, header(8, 0, 0));
+    assert_eq!(broker.commit(), [Ok(5)]);
+}
+
+#[test]
 fn a_purge_of_the_whole_log_keeps_the_producers_and_their_transactions() {
     let mut broker = Broker::leading(with_checkpoint());
     for _ in 0..2 {

@@ -66,9 +66,9 @@ impl Disk {
     }
 
     fn read_from(&self, offset: i64) -> impl Iterator<Item = &Vec<u8>> {
-        let from = offset.max(self.start);
+        assert!((self.start..=self.end()).contains(&offset), "Kafka's log refuses {offset}");
         let kept = self.batches.iter().filter(|it| !self.compacted.contains(&it.0.base_offset));
-        kept.filter(move |it| it.0.last_offset() >= from).map(|it| &it.1)
+        kept.filter(move |it| it.0.last_offset() >= offset).map(|it| &it.1)
     }
 }
 
@@ -266,7 +266,8 @@ impl Broker {
                 replay.allow_gaps_below(disk.compacted.iter().max().map_or(0, |it| it + 1));
                 let failure = (!is_stored).then(|| Err(std::io::ErrorKind::TimedOut.into()));
                 let read_from = |offset| disk.read_from(offset).cloned().map(Ok).chain(failure);
-                let replay = read_log(replay, disk.checkpoint.as_deref(), read_from);
+                let log = disk.start..disk.end();
+                let replay = read_log(replay, disk.checkpoint.as_deref(), log, read_from);
                 self.partition.finish_load(replay);
             }
             Some(Job::Checkpoint(checkpoint)) if is_stored => {
