@@ -270,6 +270,9 @@ impl VoterSet {
     /// Appends to `out` the `VotersRecord` of this set. Voters are sorted by id, and endpoints by
     /// listener name. O(bytes).
     ///
+    /// Listener names are written as they are. [`decode`](Self::decode) upper-cases them and refuses a
+    /// blank one, so build your own with [`ListenerName::normalised`].
+    ///
     /// # Errors
     /// [`EncodeError::StringTooLong`]. Nothing is appended then.
     pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {

@@ -2,7 +2,7 @@
 
 use crate::error_code::ErrorCode;
 use crate::kraft::voters::{
-    KRaftVersion, ListenerName, ReplicaKey, SupportedVersions, VoterChangeError,
+    BlankListenerName, KRaftVersion, ListenerName, ReplicaKey, SupportedVersions, VoterChangeError,
 };
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -154,6 +154,9 @@ pub enum ChangeError {
     /// The leader resigned. If the change's record was written it may still be committed.
     #[error("the leader stepped down")]
     LeadershipLost,
+    /// A listener's name is blank.
+    #[error(transparent)]
+    Listener(#[from] BlankListenerName),
     /// A listener name or a host has more than 32,767 bytes, the limit of a `VotersRecord`.
     /// Upper-casing can lengthen a listener name, so a name that fits in a request can still exceed
     /// the limit. Or all of the voter's listener names and hosts together exceed 128 KiB.
@@ -202,6 +205,7 @@ impl ChangeError {
             Self::InvalidVoter { .. }
             | Self::InvalidVersions { .. }
             | Self::NoDefaultListener { .. }
+            | Self::Listener(_)
             | Self::EndpointTooLong { .. }
             | Self::VoterIsLeader { .. }
             | Self::IsBroker { .. }
