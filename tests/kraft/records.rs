@@ -385,7 +385,8 @@ fn a_failed_encode_leaves_the_buffer_unchanged() {
     let two_records = [leader_change(), leader_change()];
     let overflowing = encode_control_batch(i64::MAX, 1, now, &two_records, &mut out);
     assert_eq!(overflowing, Err(EncodeError::Offsets { base_offset: i64::MAX, count: 2 }));
-    assert!(encode_control_batch(0, 1, now, &[], &mut out).is_err());
+    let empty = encode_control_batch(3, 1, now, &[], &mut out);
+    assert_eq!(empty, Err(EncodeError::Offsets { base_offset: 3, count: 0 }));
     let content = BatchContent::Control(two_records.to_vec());
     let one_offset = LogBatch { base_offset: 5, last_offset: 5, epoch: 1, content };
     let mismatched = encode_log_batch(&one_offset, now, &mut out);

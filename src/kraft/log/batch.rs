@@ -205,15 +205,18 @@ impl<'o> Encoder<'o> {
     /// Completes the batch.
     ///
     /// # Errors
-    /// [`EncodeError::TooLarge`] if it has no record, or exceeds `i32::MAX` bytes. The bytes
-    /// written so far remain at the end of the buffer.
+    /// [`EncodeError::Offsets`] if it has no record, and [`EncodeError::TooLarge`] above `i32::MAX`
+    /// bytes. The bytes written so far remain at the end of the buffer.
     pub(super) fn finish(self) -> Result<(), EncodeError> {
         let Self { out, start, mut header, .. } = self;
+        if header.count == 0 {
+            return Err(EncodeError::Offsets { base_offset: header.base_offset, count: 0 });
+        }
         let batch = out.get_mut(start..).unwrap_or_default();
         let length = batch.len();
         header.last_offset_delta = header.count - 1;
         match batch.first_chunk_mut() {
-            Some(header_bytes) if header.count > 0 && i32::try_from(length).is_ok() => {
+            Some(header_bytes) if i32::try_from(length).is_ok() => {
                 *header_bytes = header.to_bytes();
             }
             _ => return Err(EncodeError::TooLarge { length }),
@@ -283,8 +286,8 @@ impl<'o> ControlBatch<'o> {
     /// Completes the batch.
     ///
     /// # Errors
-    /// [`EncodeError::TooLarge`] if it has no record, or exceeds `i32::MAX` bytes. The bytes
-    /// written so far remain at the end of `out`.
+    /// [`EncodeError::Offsets`] if it has no record, and [`EncodeError::TooLarge`] above `i32::MAX`
+    /// bytes. The bytes written so far remain at the end of `out`.
     pub fn finish(self) -> Result<(), EncodeError> {
         self.encoder.finish()
     }

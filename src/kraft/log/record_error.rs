@@ -111,7 +111,7 @@ pub enum EncodeError {
         /// The voter.
         id: i32,
     },
-    /// An offset of the batch overflows, or the record count does not match the offset range.
+    /// The batch is empty, one of its offsets overflows, or its record count does not match its offsets.
     #[error("{count} records from offset {base_offset} on")]
     Offsets {
         /// The first offset.
