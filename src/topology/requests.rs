@@ -35,7 +35,7 @@ impl Heartbeat<'_> {
 
     /// Returns the topology epoch whose description may be requested from the member. Request it
     /// unless the group has an active backoff window, which
-    /// [`Backoff::arm_if_not_active`](super::Backoff::arm_if_not_active) checks, as in Kafka.
+    /// [`TopologyManager::heartbeat`](super::TopologyManager::heartbeat) checks, as in Kafka.
     ///
     /// If the epochs in this `Heartbeat` are outdated, the result may be one redundant push.
     #[inline]
