@@ -279,7 +279,7 @@ BUGS = [
         STANDALONE + "compaction.rs",
         "let bytes = read",
         "if PLANTED && read.is_err() { let gap = StoredBatch { size: 0, ..row };"
-        " round.add(gap, &[], None).map_err(Failure::refused(0))?; continue; } let bytes = read",
+        " round.add(gap, &[], None).map_err(Failure::refused(None))?; continue; } let bytes = read",
     ),
     # The cleaner would notice the missing bytes, and end the round.
     Bug(
