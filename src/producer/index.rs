@@ -251,6 +251,13 @@ impl<T: Copy> PagedVec<T> {
         }
     }
 
+    /// Keeps the first `len` elements, and no room for others.
+    pub(super) fn shrink_to(&mut self, len: usize) {
+        self.truncate(len);
+        self.pages.last_mut().into_iter().for_each(Vec::shrink_to_fit);
+        self.pages.shrink_to_fit();
+    }
+
     /// Drops all elements from index `len` on, and the pages that are then empty.
     pub(super) fn truncate(&mut self, len: usize) {
         self.pages.truncate(len.div_ceil(PAGE_LEN));

@@ -71,7 +71,8 @@ impl TableLoader {
     pub(super) fn finish(self) -> Result<ProducerTable, i64> {
         let Self { mut table, hashes } = self;
         // A snapshot has up to five entries for a producer, and each had room.
-        table.truncate(hashes.len());
+        table.slots.shrink_to(hashes.len());
+        table.timestamps.shrink_to_fit();
         let id = |slot: u32| table.slots.get(slot as usize).map(|it| it.id);
         let index = SlotIndex::from_hashes(&hashes, |one, other| id(one) == id(other));
         table.index = index.map_err(|slot| id(slot).unwrap_or_default())?;
