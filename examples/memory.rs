@@ -4,18 +4,19 @@
 //! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest takes
 //! from the crate only its error codes, its reader of batches, `bytes` and `kafka-protocol`.
 //!
-//! It never calls `expire`, so a partition that gets no more batches keeps its producers. It does not
-//! decompress, so it refuses to look for a time inside a compressed batch. A restart loses all records.
+//! It never calls `expire`, so a partition that gets no more batches keeps its producers. It refuses
+//! to look for a time inside a compressed batch. A restart loses all records.
 //!
-//! `cargo run --example memory --features wire -- PORT [PORT THAT CLIENTS ARE SENT TO]`
+//! `cargo run --example memory --features codecs,wire -- PORT [PORT THAT CLIENTS ARE SENT TO]`
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 
 // [
+use kafka_coordination::codecs::Codecs;
 use kafka_coordination::fetch::{CacheConfig, FetchCache, PartitionRead};
 use kafka_coordination::producer::{
-    BatchDecision, BatchRejection, PartitionProducers, PartitionProducersError, ProducerConnection,
-    RecordBatch,
+    BatchDecision, ClientRequest, LogError, LogValidator, PartitionProducers,
+    PartitionProducersError, ProducerConnection, RecordBatch,
 };
 use kafka_coordination::wire::fetch::{FetchSender, ResponseBuilder, with_request};
 use kafka_coordination::wire::{Preamble, decode_request, encode_response};
@@ -149,33 +150,35 @@ impl Broker {
     /// Returns the base offset.
     fn append(
         &mut self,
-        connection: &mut ProducerConnection,
+        request: &mut ClientRequest<'_>,
         topic: &TopicName,
         index: i32,
         bytes: Bytes,
-    ) -> Result<i64, BatchRejection> {
+    ) -> Result<i64, LogError> {
         // [
-        let batch = connection.check(topic.as_str(), index, bytes)?;
+        let batch = request.check(TopicId::ZERO, Some(topic), index, bytes)?;
         if !(0..PARTITIONS).contains(&index) {
             return Err(ErrorCode::UnknownTopicOrPartition.into());
         }
         let log = self.logs.entry((topic.clone(), index)).or_default();
         let now = self.clock.timestamp();
+        // Each topic has Kafka's default config.
+        let batch = batch.validate_with(&LogValidator::default(), now, &mut Codecs::default())?;
         if log.producers.needs_load()
             && let Err(error) = log.load(now)
         {
             eprintln!("a partition cannot be loaded: {error}");
         }
-        let offsets = match log.producers.begin_write(batch, log.end, now)? {
+        let produced = match log.producers.begin_write(batch, log.end, now)? {
             BatchDecision::Write(write) => {
                 log.end = write.offsets().end;
                 log.batches.insert(log.end, write.bytes().clone());
                 log.producers.finish_write(write, WriteOutcome::Stored, now)?
             }
-            BatchDecision::Duplicate(offsets) => offsets,
+            BatchDecision::Duplicate(original) => original,
             BatchDecision::Busy(_) => unreachable!("the lock is held through each write"),
         };
-        Ok(offsets.start)
+        Ok(produced.offsets.start)
         // ]
     }
 
@@ -184,26 +187,29 @@ impl Broker {
         &mut self,
         connection: &mut ProducerConnection,
         request: &ProduceRequest,
+        version: i16,
     ) -> Option<ProduceResponse> {
+        // [
+        let batches = &mut connection.begin_request(version).ok()?;
+        // ]
         let mut has_error = false;
         let responses = request.topic_data.iter().map(|topic| {
             let partitions = topic.partition_data.iter().map(|partition| {
                 let batch = partition.records.clone().unwrap_or_default();
                 let response = PartitionProduceResponse::default().with_index(partition.index);
-                match self.append(connection, &name(&topic.name), partition.index, batch) {
-                    Ok(offset) => Some(response.with_base_offset(offset).with_log_start_offset(0)),
-                    Err(BatchRejection::Respond(error)) => {
+                match self.append(batches, &name(&topic.name), partition.index, batch) {
+                    Ok(offset) => response.with_base_offset(offset).with_log_start_offset(0),
+                    Err(error) => {
                         has_error = true;
-                        Some(response.with_error_code(error.code()).with_base_offset(-1))
+                        let response = response.with_error_message(Some(error.to_string().into()));
+                        response.with_error_code(error.code().code()).with_base_offset(-1)
                     }
-                    Err(BatchRejection::Close) => None,
                 }
             });
-            let partitions = partitions.collect::<Option<_>>()?;
             let response = TopicProduceResponse::default().with_name(topic.name.clone());
-            Some(response.with_partition_responses(partitions))
+            response.with_partition_responses(partitions.collect())
         });
-        let response = ProduceResponse::default().with_responses(responses.collect::<Option<_>>()?);
+        let response = ProduceResponse::default().with_responses(responses.collect());
         // Without a response, only a closed connection tells the client of an error.
         (request.acks != 0 || !has_error).then_some(response)
     }
@@ -357,7 +363,7 @@ fn respond(
     let broker = || shared.0.lock().unwrap_or_else(PoisonError::into_inner);
     Some(match request {
         RequestKind::Produce(request) => {
-            let response = broker().produce(connection, &request);
+            let response = broker().produce(connection, &request, version);
             shared.1.notify_all();
             response?.into()
         }
@@ -497,8 +503,10 @@ mod tests {
         encode_records(header, [(&b"k"[..], Some(&b"v"[..]))]).unwrap()
     }
 
-    fn append(broker: &mut Broker, index: i32, batch: Vec<u8>) -> Result<i64, BatchRejection> {
-        broker.append(&mut ProducerConnection::new(), &name("orders"), index, batch.into())
+    fn append(broker: &mut Broker, index: i32, batch: Vec<u8>) -> Result<i64, ErrorCode> {
+        let mut connection = ProducerConnection::new();
+        let request = &mut connection.begin_request(3).unwrap();
+        Ok(broker.append(request, &name("orders"), index, batch.into())?)
     }
 
     #[test]
@@ -527,10 +535,7 @@ mod tests {
         let broker = &mut Broker::default();
         let mut damaged = batch(7, 0);
         *damaged.iter_mut().nth_back(1).unwrap() ^= 1;
-        assert_eq!(
-            append(broker, 0, damaged),
-            Err(BatchRejection::Respond(ErrorCode::CorruptMessage))
-        );
+        assert_eq!(append(broker, 0, damaged), Err(ErrorCode::CorruptMessage));
         assert_eq!(append(broker, 0, batch(8, 0)), Ok(0));
     }
 
@@ -581,7 +586,7 @@ mod tests {
         let request = ProduceRequest::default().with_topic_data(vec![
             TopicProduceData::default().with_partition_data(vec![PartitionProduceData::default()]),
         ]);
-        assert_eq!(Broker::default().produce(&mut ProducerConnection::new(), &request), None);
+        assert_eq!(Broker::default().produce(&mut ProducerConnection::new(), &request, 3), None);
     }
 
     #[test]
@@ -589,14 +594,14 @@ mod tests {
         let header =
             BatchHeader { is_control: true, ..BatchHeader::new(Timestamp::from_millis(1)) };
         let batch = encode_records(header, [(&b"k"[..], None)]).unwrap();
-        let invalid = BatchRejection::Respond(ErrorCode::InvalidRecord);
+        let invalid = ErrorCode::InvalidRecord;
         assert_eq!(append(&mut Broker::default(), 0, batch), Err(invalid));
     }
 
     #[test]
     fn a_missing_partition_gives_an_error() {
         let broker = &mut Broker::default();
-        let unknown = BatchRejection::Respond(ErrorCode::UnknownTopicOrPartition);
+        let unknown = ErrorCode::UnknownTopicOrPartition;
         assert_eq!(append(broker, PARTITIONS, batch(-1, 0)), Err(unknown));
         assert_eq!(append(broker, PARTITIONS, batch(7, 0)), Err(unknown));
     }

@@ -10,18 +10,19 @@
 //!   in one database transaction, so a crash keeps both or neither. After its commit, this host
 //!   confirms the batch's receipt itself.
 //!
-//! It has no sockets and no timer. Your broker passes the batches of a connection to [`produce`] in
-//! their order, and calls [`expire`] every ten minutes. Transactional batches are rejected.
+//! It has no sockets and no timer. Your broker begins each request on its `ProducerConnection`, and passes
+//! its batches to [`produce`] in their order, and calls [`expire`] every ten minutes. Transactional batches are rejected.
 //!
-//! `cargo run --example sql_rows`
+//! `cargo run --example sql_rows --features codecs`
 
 use core::error::Error;
+use kafka_coordination::codecs::Codecs;
 use kafka_coordination::producer::{
-    Attempt, BatchHeader, BatchRejection, BatchWindow, CachedBatch, Circumstances, Origin,
-    ProducerAppendError, ProducerBatch, ProducerConnection, ProducerEntry, ProducerVerdict,
-    RecordBatch, RecordBatchError, compare, decrement, encode_records, judge,
+    Attempt, BatchHeader, BatchWindow, CachedBatch, Circumstances, ClientRequest, LogError,
+    LogValidator, Origin, ProducerAppendError, ProducerBatch, ProducerConnection, ProducerEntry,
+    ProducerVerdict, RecordBatch, RecordBatchError, compare, decrement, encode_records, judge,
 };
-use kafka_coordination::{ErrorCode, Timestamp, TopicPartition};
+use kafka_coordination::{ErrorCode, Timestamp, TopicId, TopicPartition};
 use rusqlite::Error::FromSqlConversionFailure;
 use rusqlite::TransactionBehavior::Immediate;
 use rusqlite::types::Type;
@@ -54,26 +55,19 @@ enum Stored {
     Duplicate { base_offset: i64 },
 }
 
-/// What to do with a batch that has failed.
+/// The error in the response for a batch.
 #[derive(Debug, PartialEq, Eq)]
-enum Failure {
-    Respond(ErrorCode),
-    /// Send no response, and serve no later request of the connection.
-    CloseConnection,
-}
+struct Failure(ErrorCode);
 
 impl From<RecordBatchError> for Failure {
     fn from(error: RecordBatchError) -> Self {
-        Self::Respond(error.code())
+        Self(error.code())
     }
 }
 
-impl From<BatchRejection> for Failure {
-    fn from(rejection: BatchRejection) -> Self {
-        match rejection {
-            BatchRejection::Respond(code) => Self::Respond(code),
-            BatchRejection::Close => Self::CloseConnection,
-        }
+impl From<LogError> for Failure {
+    fn from(error: LogError) -> Self {
+        Self(error.code())
     }
 }
 
@@ -81,7 +75,7 @@ impl From<rusqlite::Error> for Failure {
     /// The transaction is rolled back, so the batch is not stored. Clients retry after this code.
     fn from(error: rusqlite::Error) -> Self {
         eprintln!("a batch cannot be written: {error}");
-        Self::Respond(ErrorCode::KafkaStorageError)
+        Self(ErrorCode::KafkaStorageError)
     }
 }
 
@@ -95,25 +89,27 @@ fn new_producer_id(database: &mut Connection) -> rusqlite::Result<i64> {
 }
 
 /// Handles one partition of a `Produce` request. `log` is its id, or `None` for an unknown partition.
-/// `now` is the wall clock. **`client` lives as long as the request's socket**: with a new one for each
-/// request, a batch overtakes a failed one, whose records are lost.
+/// `now` is the wall clock. **The connection of `request` lives as long as its socket**: with a new one for
+/// each request, a batch overtakes a failed one, whose records are lost.
 fn produce(
     database: &mut Connection,
-    client: &mut ProducerConnection,
+    request: &mut ClientRequest<'_>,
     partition: &TopicPartition,
     log: Option<i64>,
     bytes: Vec<u8>,
     now: Timestamp,
 ) -> Result<Stored, Failure> {
-    let mut batch = client.check(partition.topic.as_str(), partition.partition, bytes)?;
-    let log = log.ok_or(Failure::Respond(ErrorCode::UnknownTopicOrPartition))?;
+    let batch = request.check(TopicId::ZERO, Some(&partition.topic), partition.partition, bytes)?;
+    let log = log.ok_or(Failure(ErrorCode::UnknownTopicOrPartition))?;
+    // Each topic has Kafka's default config.
+    let mut batch = batch.validate_with(&LogValidator::default(), now, &mut Codecs::default())?;
     // An immediate transaction waits for other writers before it reads, and so sees their entries.
     let transaction = database.transaction_with_behavior(Immediate)?;
     let stored = append(&transaction, log, &batch.records(), batch.attempt(), now)?;
     if let Err(error) = transaction.commit() {
         // From this code clients learn that the batch may be stored.
         eprintln!("the outcome of a commit is unknown: {error}");
-        return Err(Failure::Respond(ErrorCode::RequestTimedOut));
+        return Err(Failure(ErrorCode::RequestTimedOut));
     }
     batch.take_receipt().confirm();
     Ok(stored)
@@ -128,12 +124,12 @@ fn append(
     now: Timestamp,
 ) -> Result<Stored, Failure> {
     let Some(base_offset) = log_end_offset(transaction, log)? else {
-        return Err(Failure::Respond(ErrorCode::UnknownTopicOrPartition));
+        return Err(Failure(ErrorCode::UnknownTopicOrPartition));
     };
     let batch = records.producer_batch_at(base_offset)?;
     let mut entry = read_producer(transaction, log, batch.producer_id)?;
     match judge(&entry, &batch, &Circumstances::new(Origin::Client(attempt))) {
-        Err(error) => return Err(Failure::Respond(error_code(error, &entry, &batch))),
+        Err(error) => return Err(Failure(error_code(error, &entry, &batch))),
         Ok(ProducerVerdict::Duplicate(original)) => {
             return Ok(Stored::Duplicate { base_offset: original.first_offset() });
         }
@@ -327,11 +323,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     // Each node has one connection to a client.
     let (mut client, mut other_client) = (ProducerConnection::new(), ProducerConnection::new());
     let orders = TopicPartition::new("orders", 0);
-    let send = |what: &str, node: &mut Connection, client: &mut _, id, base_sequence| {
-        let bytes = client_batch(id, 0, base_sequence)?;
-        println!("{what:<34}{:?}", produce(node, client, &orders, Some(LOG), bytes, now));
-        Ok::<(), RecordBatchError>(())
-    };
+    let send =
+        |what: &str, node: &mut Connection, client: &mut ProducerConnection, id, base_sequence| {
+            let bytes = client_batch(id, 0, base_sequence)?;
+            let request = &mut client.begin_request(12)?;
+            println!("{what:<34}{:?}", produce(node, request, &orders, Some(LOG), bytes, now));
+            Ok::<(), Box<dyn Error>>(())
+        };
 
     let id = new_producer_id(&mut node)?;
     send("first batch, before its topic", &mut node, &mut client, id, 0)?;
@@ -363,9 +361,9 @@ mod tests {
     const LOG: i64 = 1;
     const PRODUCER: i64 = 7;
     const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
-    const OUT_OF_ORDER: Outcome = Err(Failure::Respond(ErrorCode::OutOfOrderSequenceNumber));
-    const OLD_RETRY: Outcome = Err(Failure::Respond(ErrorCode::DuplicateSequenceNumber));
-    const HELD: Outcome = Err(Failure::Respond(ErrorCode::NotEnoughReplicas));
+    const OUT_OF_ORDER: Outcome = Err(Failure(ErrorCode::OutOfOrderSequenceNumber));
+    const OLD_RETRY: Outcome = Err(Failure(ErrorCode::DuplicateSequenceNumber));
+    const HELD: Outcome = Err(Failure(ErrorCode::NotEnoughReplicas));
 
     type Outcome = Result<Stored, Failure>;
 
@@ -384,7 +382,8 @@ mod tests {
         client: &mut ProducerConnection,
         bytes: Vec<u8>,
     ) -> Outcome {
-        produce(database, client, &TopicPartition::new("orders", 0), Some(LOG), bytes, NOW)
+        let request = &mut client.begin_request(12).unwrap();
+        produce(database, request, &TopicPartition::new("orders", 0), Some(LOG), bytes, NOW)
     }
 
     fn batch(base_sequence: i32) -> Vec<u8> {
@@ -396,7 +395,7 @@ mod tests {
         let partition = TopicPartition::new("orders", 0);
         produce(
             database,
-            &mut ProducerConnection::new(),
+            &mut ProducerConnection::new().begin_request(12).unwrap(),
             &partition,
             Some(log),
             bytes.to_vec(),
@@ -411,7 +410,9 @@ mod tests {
     /// Appends a batch of epoch 0, and leaves its transaction open.
     fn begin_send(database: &mut Connection, base_sequence: i32) -> Transaction<'_> {
         let mut client = ProducerConnection::new();
-        let batch = client.check("orders", 0, batch(base_sequence)).unwrap();
+        let mut request = client.begin_request(12).unwrap();
+        let batch = request.check(TopicId::ZERO, Some("orders"), 0, batch(base_sequence)).unwrap();
+        let batch = batch.validate(&LogValidator::default(), NOW, &mut |_, _| None).unwrap();
         let transaction = database.transaction_with_behavior(Immediate).unwrap();
         let stored = append(&transaction, LOG, &batch.records(), batch.attempt(), NOW);
         assert!(matches!(stored, Ok(Stored::New { .. })), "{stored:?}");
@@ -444,7 +445,7 @@ mod tests {
         let mut database = database();
         send(&mut database, 0, 0).unwrap();
         assert_eq!(send(&mut database, 1, 0), Ok(Stored::New { base_offset: 10 }));
-        let fenced = Err(Failure::Respond(ErrorCode::InvalidProducerEpoch));
+        let fenced = Err(Failure(ErrorCode::InvalidProducerEpoch));
         assert_eq!(send(&mut database, 0, 0), fenced);
     }
 
@@ -484,7 +485,7 @@ mod tests {
             (encode(control), ErrorCode::InvalidRecord),
             (encode(BatchHeader { is_transactional: true, ..header }), ErrorCode::InvalidTxnState),
         ] {
-            assert_eq!(send_bytes(&mut database, LOG, &bytes), Err(Failure::Respond(code)));
+            assert_eq!(send_bytes(&mut database, LOG, &bytes), Err(Failure(code)));
         }
         assert_eq!(read_log(&database, LOG).unwrap(), []);
     }
@@ -499,9 +500,8 @@ mod tests {
 
         let mut damaged = client_batch(PRODUCER + 1, 0, 0).unwrap();
         *damaged.last_mut().unwrap() ^= 1;
-        assert_eq!(send(damaged), Err(Failure::Respond(ErrorCode::CorruptMessage)));
-        let next = send(client_batch(PRODUCER + 1, 0, 10).unwrap());
-        assert_eq!(next, Err(Failure::CloseConnection));
+        assert_eq!(send(damaged), Err(Failure(ErrorCode::CorruptMessage)));
+        assert!(client.begin_request(12).is_err());
     }
 
     #[test]
@@ -517,8 +517,9 @@ mod tests {
         let partition = TopicPartition::new("orders", 0);
         for log in [None, Some(LOG + 1)] {
             let (mut database, mut client) = (database(), ProducerConnection::new());
-            let first = produce(&mut database, &mut client, &partition, log, batch(0), NOW);
-            assert_eq!(first, Err(Failure::Respond(ErrorCode::UnknownTopicOrPartition)));
+            let request = &mut client.begin_request(12).unwrap();
+            let first = produce(&mut database, request, &partition, log, batch(0), NOW);
+            assert_eq!(first, Err(Failure(ErrorCode::UnknownTopicOrPartition)));
             assert_eq!(send_on(&mut database, &mut client, batch(10)), HELD);
         }
     }
@@ -530,7 +531,7 @@ mod tests {
             "CREATE TRIGGER disk BEFORE INSERT ON batch BEGIN SELECT raise(FAIL, 'full'); END";
         database.execute(fail, []).unwrap();
         let first = send_on(&mut database, &mut client, batch(0));
-        assert_eq!(first, Err(Failure::Respond(ErrorCode::KafkaStorageError)));
+        assert_eq!(first, Err(Failure(ErrorCode::KafkaStorageError)));
         database.execute("DROP TRIGGER disk", []).unwrap();
         let next = [10, 0].map(|it| send_on(&mut database, &mut client, batch(it)));
         assert_eq!(next, [HELD, Ok(Stored::New { base_offset: 0 })]);
@@ -546,7 +547,7 @@ mod tests {
         ";
         database.execute_batch(fail_at_commit).unwrap();
         let first = send_on(&mut database, &mut client, batch(0));
-        assert_eq!(first, Err(Failure::Respond(ErrorCode::RequestTimedOut)));
+        assert_eq!(first, Err(Failure(ErrorCode::RequestTimedOut)));
         database.execute("DROP TRIGGER disk", []).unwrap();
         let next = [10, 0].map(|it| send_on(&mut database, &mut client, batch(it)));
         assert_eq!(next, [HELD, Ok(Stored::New { base_offset: 0 })]);
@@ -613,7 +614,7 @@ mod tests {
         for next in [50, 5, 0, i32::MAX - 15] {
             let mut database = database();
             take_over_at(&mut database, next);
-            let fenced = Err(Failure::Respond(ErrorCode::InvalidProducerEpoch));
+            let fenced = Err(Failure(ErrorCode::InvalidProducerEpoch));
             assert_eq!(send(&mut database, 2, decrement(next, 10)), fenced);
             assert_eq!(send(&mut database, 3, increment(next, 10)), OUT_OF_ORDER, "a gap");
             assert_eq!(send(&mut database, 3, decrement(next, 9)), OUT_OF_ORDER, "one new record");

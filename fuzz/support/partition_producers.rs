@@ -3,10 +3,10 @@
 
 use crate::input::Input;
 use kafka_coordination::producer::{
-    BatchDecision, BatchHeader, ClientBatch, PartitionProducers, ProducerConnection, Receipt,
+    BatchDecision, BatchHeader, ClientBatch, LogValidator, PartitionProducers, StoreUnread, ProducerConnection, Receipt,
     RecordBatch, encode_records,
 };
-use kafka_coordination::{Timestamp, WriteOutcome};
+use kafka_coordination::{Timestamp, TopicId, WriteOutcome};
 
 #[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
 fn batch(input: &mut Input<'_>, base_offset: i64) -> Vec<u8> {
@@ -51,7 +51,7 @@ pub(crate) fn run(mut input: Input<'_>) {
                     assert_eq!(new.offsets(), end..header.last_offset() + 1);
                     assert!(write.replace(new).is_none());
                 }
-                Ok(BatchDecision::Duplicate(offsets)) => assert!(offsets.end <= end),
+                Ok(BatchDecision::Duplicate(original)) => assert!(original.offsets.end <= end),
                 Ok(BatchDecision::Busy(batch)) => checked.push(batch),
                 Err(_) => {}
             },
@@ -63,7 +63,10 @@ pub(crate) fn run(mut input: Input<'_>) {
             (7, _) => receipts.pop().into_iter().for_each(Receipt::confirm),
             (0..=9, _) => {
                 let partition = i32::from(input.byte() & 1);
-                checked.extend(connection.check("orders", partition, batch(&mut input, 0)).ok());
+                let Ok(mut request) = connection.begin_request(12) else { continue };
+                let batch = request.check(TopicId::ZERO, Some("orders"), partition, batch(&mut input, 0));
+                let config = LogValidator::default();
+                checked.extend(batch.and_then(|it| it.validate_with(&config, now, &mut StoreUnread)));
             }
             (10..=12, _) => {
                 let Some(write) = write.take() else { continue };

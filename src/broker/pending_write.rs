@@ -46,17 +46,19 @@ pub enum WriteStart {
 /// The coordinators assign their offsets themselves, so their logs cannot be written in this way.
 ///
 /// ```
-/// use kafka_coordination::broker::{LogValidator, PartitionLog, WriteStart};
+/// use kafka_coordination::broker::{LogValidator, PartitionLog, ValidBatch, WriteStart};
 /// use kafka_coordination::producer::{BatchHeader, ProducerConnection, encode_records};
-/// use kafka_coordination::{Timestamp, TopicPartition};
+/// use kafka_coordination::{Timestamp, TopicId, TopicPartition};
 ///
 /// let mut log = PartitionLog::new(TopicPartition::new("orders", 0), Default::default());
 /// log.set_leader_epoch(Some(0));
 /// let now = Timestamp::from_millis(1_700_000_000_000);
 /// let records = encode_records(BatchHeader::new(now), [(&b"key"[..], None)])?;
 /// let mut connection = ProducerConnection::new();
-/// let mut client = connection.check("orders", 0, records.clone())?;
-/// let batch = LogValidator::default().validate(&records, 12, now, &mut |_, _| None)?;
+/// let mut request = connection.begin_request(12)?;
+/// let checked = request.check(TopicId::ZERO, Some("orders"), 0, records)?;
+/// let mut client = checked.validate(&LogValidator::default(), now, &mut |_, _| None)?;
+/// let batch = ValidBatch::from(&client);
 ///
 /// let appended = match log.begin_write(&batch, client.attempt(), None, now)? {
 ///     WriteStart::Duplicate(appended) => appended,

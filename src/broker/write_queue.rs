@@ -50,9 +50,9 @@ use crate::topic::TopicPartition;
 ///   end of each block of ids before you pass the block to it.
 ///
 /// ```
-/// use kafka_coordination::broker::{LogValidator, PartitionLog, WriteQueue};
+/// use kafka_coordination::broker::{LogValidator, PartitionLog, ValidBatch, WriteQueue};
 /// use kafka_coordination::producer::{BatchHeader, ProducerConnection, encode_records};
-/// use kafka_coordination::{Timestamp, TopicPartition};
+/// use kafka_coordination::{Timestamp, TopicId, TopicPartition};
 ///
 /// let mut queue = WriteQueue::new(64 << 20);
 /// let mut log = PartitionLog::new(TopicPartition::new("orders", 0), Default::default());
@@ -61,8 +61,10 @@ use crate::topic::TopicPartition;
 /// let now = Timestamp::from_millis(1_700_000_000_000);
 /// let records = encode_records(BatchHeader::new(now), [(&b"key"[..], None)])?;
 /// let mut connection = ProducerConnection::new();
-/// let mut client = connection.check("orders", 0, records.clone())?;
-/// let batch = LogValidator::default().validate(&records, 12, now, &mut |_, _| None)?;
+/// let mut request = connection.begin_request(12)?;
+/// let checked = request.check(TopicId::ZERO, Some("orders"), 0, records)?;
+/// let mut client = checked.validate(&LogValidator::default(), now, &mut |_, _| None)?;
+/// let batch = ValidBatch::from(&client);
 /// let appended = log.append(&batch, client.attempt(), None, now, |batch| queue.push(batch))?;
 /// assert_eq!(appended.poll(&log), None);
 ///

@@ -26,6 +26,8 @@ mod host;
 mod kraft;
 mod log;
 mod offsets;
+#[path = "../support/one_batch.rs"]
+mod one_batch;
 #[cfg(feature = "wire")]
 mod produce;
 mod producer;

@@ -42,10 +42,10 @@ fn produce(version: i16, topics: u128, partitions: i32) -> u64 {
     let context = Context::new(&header, [10, 0, 0, 1].into(), &image, 1, 1);
     // A connection allocates at its first request.
     let mut order = ProduceOrder::default();
-    let mut first = order.begin(ProduceRequest::default(), &context, NOW);
-    order.end(&mut first, NOW);
+    let mut first = order.begin(ProduceRequest::default(), &context);
+    order.end(&mut first);
     let count = allocations(|| {
-        let mut exchange = order.begin(request, &context, NOW);
+        let mut exchange = order.begin(request, &context);
         while let Some((id, Call::Append(call))) = exchange.next_call() {
             let log = logs.get_mut(call.partition()).unwrap();
             let mut append = call.validate(&LogValidator::default(), NOW, &mut |_, _| None);
@@ -54,7 +54,7 @@ fn produce(version: i16, topics: u128, partitions: i32) -> u64 {
             exchange.complete(id, append.finish(log));
         }
         assert!(exchange.is_complete());
-        order.end(&mut exchange, NOW);
+        order.end(&mut exchange);
         assert!(matches!(exchange.into_response(&context, 0), ProduceOutcome::Respond(_)));
     });
     assert!(logs.values().all(|log| log.end_offset() == 10));
@@ -111,7 +111,7 @@ fn produce_in_turns(partitions: i32, per_request: usize, producer_id: i64) -> (P
         let requests: Vec<_> = requests.collect();
         count = allocations(|| {
             for request in requests {
-                let mut exchange = order.begin(request, &context, NOW);
+                let mut exchange = order.begin(request, &context);
                 while let Some((id, Call::Append(call))) = exchange.next_call() {
                     let log =
                         logs.get_mut(usize::try_from(call.partition().partition).unwrap()).unwrap();
@@ -120,7 +120,7 @@ fn produce_in_turns(partitions: i32, per_request: usize, producer_id: i64) -> (P
                     log.advance_high_watermark(log.end_offset());
                     exchange.complete(id, append.finish(log));
                 }
-                order.end(&mut exchange, NOW);
+                order.end(&mut exchange);
             }
         });
     }

@@ -2,6 +2,7 @@
 //! memory of both.
 
 use crate::allocations;
+use crate::one_batch::OneBatch as _;
 use bytes::Bytes;
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{

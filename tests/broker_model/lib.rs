@@ -17,6 +17,8 @@
     reason = "a test fails by panicking, and its numbers are small"
 )]
 
+#[path = "../support/one_batch.rs"]
+mod one_batch;
 mod partition;
 mod queue;
 mod two_steps;

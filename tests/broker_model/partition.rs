@@ -1,6 +1,7 @@
 //! A log, the batches that its storage has, and the clients that write to it.
 
 use super::NOW;
+use crate::one_batch::OneBatch as _;
 use bytes::Bytes;
 use core::hash::{Hash, Hasher};
 use core::ops::Range;

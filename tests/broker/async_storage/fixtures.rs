@@ -1,5 +1,6 @@
 //! Logs and batches for the tests with and without the feature `wire`.
 
+use crate::one_batch::OneBatch as _;
 use crate::replica::{NOW, batch};
 use kafka_coordination::TopicPartition;
 use kafka_coordination::broker::{Admitted, PartitionLog, ValidBatch};

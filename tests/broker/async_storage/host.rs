@@ -85,7 +85,7 @@ impl Produce {
         let topics = vec![topic.with_partition_data(vec![data])];
         let request = ProduceRequest::default().with_acks(acks).with_topic_data(topics);
         let request = request.with_transactional_id(Some(TransactionalId("id".into())));
-        let mut exchange = with_context(12, |context| order.begin(request, &context, NOW));
+        let mut exchange = with_context(12, |context| order.begin(request, &context));
         let Some((append_id, Call::Append(call))) = exchange.next_call() else { panic!() };
         let append = call.validate(&LogValidator::default(), NOW, &mut |_, _| None);
         (Self { exchange, acks, append_id, commit: None }, append)
@@ -137,7 +137,7 @@ impl Produce {
     }
 
     pub(super) fn end(mut self, order: &mut ProduceOrder) -> Self {
-        order.end(&mut self.exchange, NOW);
+        order.end(&mut self.exchange);
         self
     }
 

@@ -127,7 +127,7 @@ impl Host {
         self.last_request += 1;
         let connection = self.connections.entry(client).or_default();
         let exchange = with_context(&self.image, version, self.last_request, |context| {
-            connection.order.begin(request, context, self.now)
+            connection.order.begin(request, context)
         });
         connection.requests.push_back((self.last_request, exchange));
         self.run_calls(client, self.last_request);
@@ -200,7 +200,7 @@ impl Host {
         let connection = self.connections.get_mut(&client)?;
         connection.requests.front().filter(|(_, exchange)| exchange.is_complete())?;
         let (request, mut exchange) = connection.requests.pop_front()?;
-        connection.order.end(&mut exchange, self.now);
+        connection.order.end(&mut exchange);
         Some(with_context(&self.image, 12, request, |context| exchange.into_response(context, 0)))
     }
 
@@ -347,7 +347,7 @@ fn a_verified_batch_that_has_waited_through_a_recovery_is_sent_again() {
 }
 
 #[test]
-fn a_batch_that_began_behind_a_damaged_one_closes_the_connection() {
+fn a_batch_that_began_behind_a_damaged_one_is_refused_and_the_next_request_closes_the_connection() {
     let mut host = Host::new();
     let mut corrupt = record(7, 0, false);
     *corrupt.last_mut().unwrap() ^= 1;
@@ -359,7 +359,9 @@ fn a_batch_that_began_behind_a_damaged_one_closes_the_connection() {
     assert!(host.waiting.iter().map(|(_, it)| it.size_bytes()).eq([0, valid_bytes]));
     assert_eq!(host.write_all(8, Outcome::Stored), [ErrorCode::None]);
     let errors = [(); 2].map(|()| error(&host.respond(7).unwrap()));
-    assert_eq!(errors, [Some(ErrorCode::CorruptMessage), None]);
+    assert_eq!(errors, [ErrorCode::CorruptMessage, ErrorCode::NotEnoughReplicas].map(Some));
+    host.receive(7, record(7, 0, false));
+    assert_eq!(error(&host.respond(7).unwrap()), None);
     assert!(host.values(7).is_empty());
 }
 

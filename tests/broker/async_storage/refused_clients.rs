@@ -62,7 +62,7 @@ impl Broker for Host {
         let context = Context::new(&header, [10, 0, 0, 1].into(), &self.image, 1, 1);
         let mut validator = LogValidator::default();
         validator.max_message_bytes = MAX_MESSAGE_BYTES;
-        let mut exchange = self.order.begin(request, &context, now);
+        let mut exchange = self.order.begin(request, &context);
         while let Some((id, call)) = exchange.next_call() {
             let (Call::Append(call), Some((_, log))) = (call, &mut self.log) else { panic!() };
             let mut append = call.validate(&validator, now, &mut |_, _| None);
@@ -73,7 +73,7 @@ impl Broker for Host {
             log.advance_high_watermark(log.end_offset());
             exchange.complete(id, append.finish(log));
         }
-        self.order.end(&mut exchange, now);
+        self.order.end(&mut exchange);
         let ProduceOutcome::Respond(response) = exchange.into_response(&context, 0) else {
             panic!("the connection is closed")
         };

@@ -110,11 +110,11 @@ impl Server {
     ) -> ResponseKind {
         // Each request has a connection of its own.
         let mut order = ProduceOrder::default();
-        let mut exchange = order.begin(request, context, self.world.time());
+        let mut exchange = order.begin(request, context);
         while let Some((id, call)) = exchange.next_call() {
             exchange.complete(id, self.run(call, origin).await);
         }
-        order.end(&mut exchange, self.world.time());
+        order.end(&mut exchange);
         match exchange.into_response(context, 0) {
             ProduceOutcome::Respond(response) => response.into(),
             other => panic!("{other:?}"),

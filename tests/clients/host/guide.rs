@@ -6,6 +6,9 @@ include!("../../producer/guide/host.rs");
 
 use crate::storage::{Fault, Storage};
 use crate::topics::{Partition, Topics, now};
+use kafka_coordination::codecs::Codecs;
+use kafka_coordination::metadata::{MetadataImage as _, TopicView};
+use kafka_coordination::producer::ProducerConnection;
 use kafka_coordination::wire::dispatch::Context;
 use kafka_coordination::wire::kafka_protocol::messages::produce_response::{
     PartitionProduceResponse, TopicProduceResponse,
@@ -15,6 +18,10 @@ use kafka_coordination::wire::kafka_protocol::messages::{ProduceRequest, Produce
 impl Log for Storage {
     fn is_leader(&self) -> bool {
         self.outage.is_none_or(Fault::has_unknown_outcome)
+    }
+
+    fn validator(&self) -> LogValidator {
+        LogValidator::default()
     }
 
     fn offsets(&self) -> Range<i64> {
@@ -46,8 +53,6 @@ impl GuidePartition {
 impl Partition for GuidePartition {
     type Connection = ProducerConnection;
     type Appended = ProduceResponse;
-    /// The guide's code has no error for an unknown topic id.
-    const MAX_PRODUCE_VERSION: i16 = 12;
 
     fn storage(&mut self) -> &mut Storage {
         &mut self.storage
@@ -64,32 +69,42 @@ impl Partition for GuidePartition {
     fn begin_produce(
         connection: &mut ProducerConnection,
         request: ProduceRequest,
-        _: &Context<'_>,
+        (version, _): (i16, &Context<'_>),
         topics: &mut Topics<Self>,
     ) -> Option<ProduceResponse> {
+        let image = topics.own_image.clone();
+        let batches = &mut connection.begin_request(version).ok()?;
         let mut response = ProduceResponse::default();
         for topic in request.topic_data {
+            let id = topic.topic_id.into();
+            let name = match version {
+                ..13 => Some(topic.name.as_str()),
+                _ => image.topic_by_id(id).map(TopicView::name),
+            };
             let mut results = Vec::new();
             for data in topic.partition_data {
-                let mut partition = topics.partition(&topic.name, data.index);
+                let mut partition = name.and_then(|it| topics.partition(it, data.index));
                 let parts = partition.as_mut().map(|it| (&mut it.storage, &mut it.producers));
                 let bytes = data.records?.to_vec();
-                let written = produce(connection, &topic.name, data.index, parts, bytes, now());
+                let key = (id, name, data.index);
+                let written = produce(batches, key, parts, bytes, &mut Codecs::default(), now());
                 let result = PartitionProduceResponse::default().with_index(data.index);
                 let failed = |code: ErrorCode| {
                     result.clone().with_base_offset(-1).with_error_code(code.code())
                 };
                 results.push(match written {
-                    Ok(offsets) => match partition.and_then(|it| it.storage.outage) {
-                        Some(Fault::Unanswered) => return None,
-                        Some(Fault::Moved) => failed(ErrorCode::NotLeaderOrFollower),
-                        _ => result.with_base_offset(offsets.start),
-                    },
-                    Err(BatchRejection::Respond(code)) => failed(code),
-                    Err(BatchRejection::Close) => return None,
+                    Ok(Produced { offsets, .. }) => {
+                        match partition.and_then(|it| it.storage.outage) {
+                            Some(Fault::Unanswered) => return None,
+                            Some(Fault::Moved) => failed(ErrorCode::NotLeaderOrFollower),
+                            _ => result.with_base_offset(offsets.start),
+                        }
+                    }
+                    Err(error) => failed(error.code()),
                 });
             }
-            let topic = TopicProduceResponse::default().with_name(topic.name);
+            let topic =
+                TopicProduceResponse::default().with_topic_id(topic.topic_id).with_name(topic.name);
             response.responses.push(topic.with_partition_responses(results));
         }
         Some(response)

@@ -22,6 +22,7 @@
 //! | `slow TOPIC MS` | Each response waits that long, while the next requests begin. With `queue`, so does the commit. |
 //! | `expire TOPIC PARTITION` | Its producers expire. Prints their number. |
 //! | `errors TOPIC` | Prints the error codes in the responses to its `Produce` requests, and `closed` for each without one. |
+//! | `compression TOPIC` | Prints the compression types of its batches. |
 //! | `log TOPIC` | Prints the number at the start of each stored value, with a `;` between partitions. |
 
 #![allow(

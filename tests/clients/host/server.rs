@@ -112,6 +112,14 @@ impl<P: Partition> Server<P> {
                 return partition.expire(now().saturating_add(EXPIRED_MS)).to_string();
             }
             ["errors", name] => return self.errors.entry(name.into()).or_default().join(" "),
+            ["compression", name] => {
+                let mut found = BTreeSet::new();
+                for partition in topics.partitions(name) {
+                    let batches = partition.storage().batches();
+                    found.extend(batches.map(|it| format!("{:?}", it.header().compression)));
+                }
+                return Vec::from_iter(found).join(" ").to_lowercase();
+            }
             ["log", name] => {
                 let logs = topics.partitions(name).iter_mut().map(|it| {
                     it.storage().numbers().map(|it| it.to_string()).collect::<Vec<_>>().join(" ")
@@ -179,8 +187,8 @@ impl<P: Partition> Server<P> {
             unreachable!("the preamble has the API");
         };
         let image = self.topics.own_image.clone();
-        let appended =
-            P::begin_produce(state, request, &context(&header, &image), &mut self.topics);
+        let context = (preamble.api_version, &context(&header, &image));
+        let appended = P::begin_produce(state, request, context, &mut self.topics);
         for name in &names {
             self.topics.create_if_announced(name);
         }
@@ -223,7 +231,7 @@ impl<P: Partition> Server<P> {
     ) -> ResponseKind {
         if api_key == ApiKey::ApiVersions as i16 {
             let apis = [
-                (ApiKey::Produce, 3..=P::MAX_PRODUCE_VERSION),
+                (ApiKey::Produce, 3..=13),
                 // Without it, librdkafka does not write batches of the current format.
                 (ApiKey::Fetch, 4..=4),
             ];

@@ -1,5 +1,6 @@
 //! The bytes of one partition, and the faults of its writes.
 
+use kafka_coordination::codecs::Codecs;
 use kafka_coordination::producer::RecordBatch;
 
 /// What happens to a write. The partition is then unavailable until it is restored.
@@ -61,7 +62,22 @@ impl Storage {
 
     /// The number at the start of each value.
     pub(crate) fn numbers(&self) -> impl Iterator<Item = u32> {
-        let records = self.batches().flat_map(|it| it.records().expect("no compression"));
-        records.map(|it| u32::from_be_bytes(*it.unwrap().value.unwrap().first_chunk().unwrap()))
+        self.batches().map(|it| decompressed(&it)).flat_map(|bytes| {
+            let records = RecordBatch::read(&bytes).unwrap().records().unwrap();
+            let values = records.map(|it| it.unwrap().value.unwrap());
+            values.map(|it| u32::from_be_bytes(*it.first_chunk().unwrap())).collect::<Vec<_>>()
+        })
     }
+}
+
+/// The same batch without compression. Its checksum is stale.
+fn decompressed(batch: &RecordBatch<'_>) -> Vec<u8> {
+    let (header, records) = batch.bytes().split_at(61);
+    let records = Codecs::default().decompress_to_vec(batch.header().compression, records);
+    let mut bytes = [header, &records.unwrap()].concat();
+    // The length, and the low byte of the attributes.
+    let length = u32::try_from(bytes.len() - 12).unwrap();
+    bytes[8..12].copy_from_slice(&length.to_be_bytes());
+    bytes[22] &= !7;
+    bytes
 }

@@ -19,7 +19,6 @@ pub(crate) trait Partition: Sized {
     type Connection: Default;
     /// A `Produce` whose batches are appended, and which has no response yet.
     type Appended;
-    const MAX_PRODUCE_VERSION: i16;
 
     fn storage(&mut self) -> &mut Storage;
 
@@ -33,7 +32,7 @@ pub(crate) trait Partition: Sized {
     fn begin_produce(
         connection: &mut Self::Connection,
         request: ProduceRequest,
-        context: &Context<'_>,
+        version_and_context: (i16, &Context<'_>),
         topics: &mut Topics<Self>,
     ) -> Option<Self::Appended>;
 

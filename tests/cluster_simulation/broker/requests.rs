@@ -78,10 +78,10 @@ impl Broker {
             RequestKind::Produce(request) => {
                 let context = origin.context(&self.loader);
                 let exchange = match connection.map(|it| self.connections.get_mut(it)) {
-                    Some(connection) => connection.order.begin(request, &context, cx.time()),
+                    Some(connection) => connection.order.begin(request, &context),
                     // These clients send no batch of a partition before the previous one has its
                     // result, so each request is as good as a new connection.
-                    None => ProduceOrder::default().begin(request, &context, cx.time()),
+                    None => ProduceOrder::default().begin(request, &context),
                 };
                 let id = RequestId(cx.unique_id());
                 self.produces.exchanges.insert(id, (origin, connection, exchange));
@@ -134,7 +134,7 @@ impl Broker {
         }
         let (origin, connection, mut exchange) = self.produces.exchanges.remove(&id).unwrap();
         if let Some(connection) = connection {
-            self.connections.get_mut(connection).order.end(&mut exchange, cx.time());
+            self.connections.get_mut(connection).order.end(&mut exchange);
         }
         match exchange.into_response(&origin.context(&self.loader), 0) {
             ProduceOutcome::Respond(response) => {

@@ -50,9 +50,8 @@ impl DataHost {
     }
 
     pub(super) fn begin(&self, version: i16, request: ProduceRequest) -> ProduceExchange {
-        self.coordinators.with_context(version, |context| {
-            ProduceOrder::default().begin(request, context, self.now)
-        })
+        self.coordinators
+            .with_context(version, |context| ProduceOrder::default().begin(request, context))
     }
 
     pub(super) fn append(&mut self, call: AppendCall) -> Reply {

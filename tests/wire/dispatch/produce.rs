@@ -322,7 +322,7 @@ fn late_repeated_and_missing_replies_acknowledge_nothing() {
     // The same partition of a request with another correlation id.
     let header = RequestHeader::default().with_request_api_version(9).with_correlation_id(1);
     let context = Context::new(&header, [10, 0, 0, 1].into(), &host.coordinators.image, 1, 1);
-    let mut other = ProduceOrder::default().begin(two_partitions(), &context, host.now);
+    let mut other = ProduceOrder::default().begin(two_partitions(), &context);
     let [_, (foreign, call)] = [(); 2].map(|()| next_append(&mut other));
     assert_ne!(foreign, second);
     exchange.complete(foreign, host.append(call));

@@ -89,7 +89,7 @@ impl Host {
         let topic = TopicProduceData::default().with_topic_id(TopicId::from_u128(id).into());
         let topics = vec![topic.with_partition_data(data.collect())];
         let request = ProduceRequest::default().with_acks(-1).with_topic_data(topics);
-        with_context(&self.image, |context| self.order.begin(request, context, NOW))
+        with_context(&self.image, |context| self.order.begin(request, context))
     }
 
     /// Runs the appends, and returns the calls that wait for their commits.
@@ -131,7 +131,7 @@ impl Host {
     fn send(&mut self, id: u128, partitions: &[(i32, Bytes)]) -> Option<Vec<ErrorCode>> {
         let mut exchange = self.begin(id, partitions);
         let commits = self.append(&mut exchange);
-        self.order.end(&mut exchange, NOW);
+        self.order.end(&mut exchange);
         self.commit(exchange, commits)
     }
 
@@ -192,18 +192,23 @@ fn a_damaged_batch_stops_the_requests_that_have_begun_behind_it_and_no_other_bat
     // The earlier request reaches its log only after the damage is found.
     let [second, first, third] = [1, 0, 2].map(|it| host.append(&mut requests[it]));
     let errors = requests.into_iter().zip([first, second, third]).map(|(mut exchange, commits)| {
-        host.order.end(&mut exchange, NOW);
+        host.order.end(&mut exchange);
         host.commit(exchange, commits)
     });
-    assert_eq!(errors.collect::<Vec<_>>(), [Some(vec![OK]), Some(vec![CorruptMessage, OK]), None]);
+    let expected = [vec![OK], vec![CorruptMessage, OK], vec![NotEnoughReplicas]];
+    assert_eq!(errors.collect::<Vec<_>>(), expected.map(Some));
+    assert_eq!(host.send(FIRST_ID, &[(0, record(0))]), None);
     assert!(host.logs.iter().map(PartitionLog::end_offset).eq([0, 1, 1]));
 }
 
 #[test]
-fn a_damaged_batch_closes_nothing_for_a_client_without_a_producer_id() {
+fn damage_closes_a_connection_only_once_it_has_had_a_producer_id() {
     let mut host = Host::new(1);
-    assert_eq!(host.send(FIRST_ID, &[(0, damaged(0))]), Some(vec![CorruptMessage]));
+    let torn = Bytes::copy_from_slice(&batch(1)[..30]);
+    assert_eq!(host.send(FIRST_ID, &[(0, torn)]), Some(vec![CorruptMessage]));
     assert_eq!(host.send(FIRST_ID, &[(0, batch(1))]), Some(vec![OK]));
+    assert_eq!(host.send(FIRST_ID, &[(0, record(1))]), Some(vec![NotEnoughReplicas]));
+    assert_eq!(host.send(FIRST_ID, &[(0, batch(1))]), None);
 }
 
 #[test]
@@ -212,7 +217,7 @@ fn a_host_that_responds_with_the_error_of_a_damaged_batch_closes_nothing() {
     let mut exchange = host.begin(FIRST_ID, &[(0, record(0))]);
     let (id, _) = next_append(&mut exchange);
     exchange.complete(id, CorruptMessage.into());
-    host.order.end(&mut exchange, NOW);
+    host.order.end(&mut exchange);
     assert_eq!(host.commit(exchange, Vec::new()), Some(vec![CorruptMessage]));
     assert_eq!([1, 0, 1].map(|it| host.produce(FIRST_ID, it)), [NotEnoughReplicas, OK, OK]);
 }
@@ -255,7 +260,7 @@ fn batches_that_wait_for_their_commits_do_not_count_as_failed() {
         for partitions in [for_many(0), for_many(1)].concat().chunks(per_request) {
             let mut exchange = host.begin(FIRST_ID, partitions);
             let commits = host.append(&mut exchange);
-            host.order.end(&mut exchange, NOW);
+            host.order.end(&mut exchange);
             waiting.push((exchange, commits));
         }
         for (exchange, commits) in waiting {

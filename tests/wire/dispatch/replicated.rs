@@ -130,7 +130,7 @@ impl Broker {
         request: ProduceRequest,
     ) -> (ProduceExchange, CallId, AppendCall) {
         let mut exchange =
-            self.with_context(version, |it| ProduceOrder::default().begin(request, &it, NOW));
+            self.with_context(version, |it| ProduceOrder::default().begin(request, &it));
         let (id, call) = next_append(&mut exchange);
         (exchange, id, call)
     }
@@ -145,11 +145,11 @@ impl Broker {
     /// Appends a batch, and checks whether it waits for replication.
     fn produce(&mut self, request: ProduceRequest, must_wait: bool) -> (ProduceExchange, CallId) {
         let mut order = core::mem::take(&mut self.order);
-        let mut exchange = self.with_context(12, |it| order.begin(request, &it, NOW));
+        let mut exchange = self.with_context(12, |it| order.begin(request, &it));
         let (id, call) = next_append(&mut exchange);
         let (reply, waits) = self.append(call);
         exchange.complete(id, reply);
-        order.end(&mut exchange, NOW);
+        order.end(&mut exchange);
         self.order = order;
         assert_eq!((waits, exchange.is_complete()), (must_wait, !must_wait));
         assert!(exchange.next_call().is_none());
@@ -325,7 +325,7 @@ fn a_follower_names_the_leader_from_version_10() {
 
     let denied = response(broker.with_context(12, |context| {
         let context = context.with_authorizer(&|_, _| false);
-        ProduceOrder::default().begin(write(batch(1)), &context, NOW).into_response(&context, 0)
+        ProduceOrder::default().begin(write(batch(1)), &context).into_response(&context, 0)
     }));
     let partition = &denied.responses[0].partition_responses[0];
     assert_eq!(partition.error_code, TopicAuthorizationFailed.code());

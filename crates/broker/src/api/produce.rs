@@ -72,9 +72,8 @@ impl ProduceHandler<'_> {
         // All batches of a request share one `block_in_place`, which begins before any log is locked.
         let cost = if self.has_files { usize::MAX } else { cost };
         let appends = async {
-            let now = self.replicas.timestamp();
             let mut exchange =
-                peer.produce_order.begin(request, &requester.context(&topics, header), now);
+                peer.produce_order.begin(request, &requester.context(&topics, header));
             while let Some((id, call)) = exchange.next_call() {
                 let reply = match call {
                     Call::Append(call) => {
@@ -104,7 +103,7 @@ impl ProduceHandler<'_> {
         if !is_deferred {
             await_commits(&mut exchange, &mut waits).await;
         }
-        peer.produce_order.end(&mut exchange, self.replicas.timestamp());
+        peer.produce_order.end(&mut exchange);
         let throttle_time_ms = requester.meter.record_produce(has_response);
         mute(peer, throttle_time_ms);
         let responder = Responder {

@@ -87,7 +87,7 @@ impl SharePartitions {
         let header = RequestHeader::default().with_request_api_version(13);
         let context = Context::new(&header, Ipv4Addr::LOCALHOST.into(), topics.image(), 0, 0);
         let (mut order, now) = (ProduceOrder::default(), self.clock.timestamp());
-        let mut exchange = order.begin(request, &context, now);
+        let mut exchange = order.begin(request, &context);
         if let Some((id, Call::Append(call))) = exchange.next_call() {
             let validator = &topic.config.validator;
             let appended = partition.append(call.validate_with(validator, now, &mut codec));
@@ -96,7 +96,7 @@ impl SharePartitions {
                 exchange.replicated(id, wait.outcome().await.0);
             }
         }
-        order.end(&mut exchange, self.clock.timestamp());
+        order.end(&mut exchange);
         match exchange.into_response(&context, 0) {
             ProduceOutcome::Respond(response) => Ok(response),
             _ => Err(ErrorCode::UnknownServerError),

@@ -62,10 +62,11 @@ use sizes::Sizes;
 /// log.set_leader_epoch(Some(0));
 /// let (time, mut stored) = (Timestamp::from_millis(1_700_000_000_000), BTreeMap::new());
 /// let records = encode_records(BatchHeader::new(time), [(&b"key"[..], None)])?;
-/// let batch = LogValidator::default().validate(&records, 12, time, &mut |_, _| None)?;
 /// let mut connection = kafka_coordination::producer::ProducerConnection::new();
-/// let attempt = connection.check("orders", 0, records.clone())?.attempt();
-/// log.append(&batch, attempt, None, time, |batch| {
+/// let mut request = connection.begin_request(13)?;
+/// let checked = request.check(orders, Some("orders"), 0, records)?;
+/// let client = checked.validate(&LogValidator::default(), time, &mut |_, _| None)?;
+/// log.append(&(&client).into(), client.attempt(), None, time, |batch| {
 ///     stored.insert(batch.offsets().end - 1, Bytes::from(batch.parts().concat()));
 ///     Ok(())
 /// })?;

@@ -215,7 +215,7 @@ async fn a_retry_adds_the_partition_once_the_previous_transaction_is_complete() 
         produce(&PAYMENTS, 0, records).with_transactional_id(Some(StrBytes::from("t").into()));
     let header = RequestHeader::default().with_request_api_version(12);
     let context = Context::new(&header, cluster.nodes[0].address.ip(), topics.image(), 1, 1);
-    let mut exchange = ProduceOrder::default().begin(request, &context, now);
+    let mut exchange = ProduceOrder::default().begin(request, &context);
     let validator = &topics.by_name("payments").unwrap().config.validator;
     let partition = topics.partition("payments", 0).unwrap();
     let mut run_next_call = async || {
