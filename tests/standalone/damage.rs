@@ -210,6 +210,20 @@ fn an_object_of_a_later_release_is_not_passed_over() {
 }
 
 #[test]
+fn a_checkpoint_with_a_log_of_a_later_release_is_not_passed_over() {
+    let store = intact_store();
+    let name = names(&store, "checkpoints/").pop().unwrap();
+    let later = with_change(&store, &name, |object| {
+        // A log's checkpoint has its version, its checksum, and then its topic.
+        let topic = object.windows(10).position(|it| it == b"\0\0\0\x06orders").unwrap();
+        object[topic - 5] += 1;
+        let checksum = crc32c::crc32c(&object[10..]);
+        object[6..10].copy_from_slice(&checksum.to_be_bytes());
+    });
+    assert_eq!(refused_object(later), name);
+}
+
+#[test]
 fn a_consumer_gets_the_records_before_a_damaged_one_and_then_an_error() {
     let store = intact_store();
     let (writes, _) = split_journal(&store);

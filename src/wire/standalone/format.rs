@@ -145,15 +145,14 @@ macro_rules! damage_from {
     )*};
 }
 
-damage_from!(
-    &str,
-    CheckpointError,
-    CleanerError,
-    ConfigError,
-    ImageError,
-    LogError,
-    RecordBatchError
-);
+damage_from!(&str, CleanerError, ConfigError, ImageError, LogError, RecordBatchError);
+
+impl From<CheckpointError> for Damage {
+    fn from(error: CheckpointError) -> Self {
+        let is_newer = matches!(error, CheckpointError::Version { .. });
+        Self { reason: error.to_string(), is_newer }
+    }
+}
 
 impl From<Malformed> for Damage {
     fn from(error: Malformed) -> Self {

@@ -203,8 +203,9 @@ fn only_the_whole_bytes_of_the_partitions_own_checkpoint_are_read() {
         damaged[position] ^= 1;
         assert!(is_corrupt(OFFSETS, 7, &damaged), "{position}");
     }
-    for version in [-1_i16, 0, 2] {
-        let other = [&version.to_be_bytes(), &bytes[2..]].concat();
-        assert_eq!(read(OFFSETS, 7, &other).unwrap_err(), CheckpointError::Version { version });
-    }
+    let with_version = |version: i16| [&version.to_be_bytes(), &bytes[2..]].concat();
+    // No release has written these, and a host keeps the checkpoint of a later one.
+    assert!([-1, 0].iter().all(|it| is_corrupt(OFFSETS, 7, &with_version(*it))));
+    let later = read(OFFSETS, 7, &with_version(2));
+    assert_eq!(later.unwrap_err(), CheckpointError::Version { version: 2 });
 }
