@@ -17,6 +17,7 @@ import catalog
 import check
 import command_line
 import compatibility
+import concurrent_sends
 import diskless
 import exactly_once
 import expected
@@ -78,7 +79,7 @@ IN_EACH_TURN = (
     refused_transactions.PREFIX,
     expired_producers.PREFIX,
     queued_transactions.PREFIX,
-    linked.IN_CI,
+    *linked.IN_CI,
     table.PREFIX,
 )
 
@@ -133,6 +134,8 @@ def main():
 
     def memory() -> None:
         in_memory(run_scenario, commands, options.record, program)
+        if not options.against:
+            concurrent_sends.run_scenarios(run_scenario, commands, example, options.kafka)
         situations = [it for it in table.SITUATIONS if it not in table.ON_S3]
         table.run_situations(run_scenario, situations, commands, options, program)
         if is_example:

@@ -5,6 +5,7 @@ import broker_layer
 import check
 import command_line
 import compatibility
+import concurrent_sends
 import consumer_situations
 import diskless
 import exactly_once
@@ -76,6 +77,7 @@ DESCRIPTIONS: Descriptions = {
     "late-pool": late_requests.pool,
     "linked": linked.run_scenarios,
     "expired-producer": expired_producers.run_scenarios,
+    "concurrent-sends": concurrent_sends.run_scenarios,
     "queued-transactions": queued_transactions.run_scenarios,
     "host-stored-groups": stored_groups.kills,
     "host-broker-layer": broker_layer.copies,

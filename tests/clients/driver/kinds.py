@@ -160,7 +160,7 @@ SARAMA = Kind("sarama", "sarama", "", False, False, partial(_go_library, "sarama
 KAFKA_GO = Kind("kafka-go", "", "", False, False, partial(_go_library, "kafka-go"))
 AIOKAFKA = Kind("aiokafka", "aiokafka", "", False, False, partial(_python, "aiokafka_application.py"))
 
-# It runs only `expired-producer`.
+# It runs only `expired-producer` and `concurrent-sends`.
 _platformatic = partial(_node, "@platformatic/kafka@2.20.0", "platformatic_application.js")
 PLATFORMATIC = Kind("platformatic", "", "", False, False, _platformatic)
 ALL_KINDS = [*KINDS, *OLD_KINDS, SARAMA, KAFKA_GO, AIOKAFKA, PLATFORMATIC]

@@ -24,13 +24,17 @@ from report import Report
 
 PREFIX = "linked-"
 # The others run only if `--only` names them.
-IN_CI = f"{PREFIX}deleted-guide"
+IN_CI = tuple(f"{PREFIX}{what}-guide" for what in ("returning", "returning-plain", "compressed"))
 GUIDE, LAYER = "guide", ("pending", "combined", "queue")
 
-# Idempotent and without compression, which the host cannot read. Otherwise these are the clients' defaults.
-PATIENT = {JAVA: DEFAULT, CONFLUENT: IDEMPOTENT, FRANZ_GO: "uncompressed"}
+# Idempotent. Otherwise these are the clients' defaults.
+PATIENT = {JAVA: DEFAULT, CONFLUENT: IDEMPOTENT, FRANZ_GO: DEFAULT}
 # The same, but a record's deadline is three seconds.
 HASTY = "hasty"
+# Without idempotence.
+PLAIN = "plain"
+# Each of these is also a mode, with idempotence.
+CODECS = "gzip", "snappy", "lz4", "zstd"
 # Twice the interval of franz-go's retries, which is longer than that deadline.
 OUTAGE_SECONDS = 10
 # A healthy topic gets one record in each step.
@@ -226,9 +230,9 @@ class Traffic:
         self._waiting = {it: sent for it, sent in self._waiting.items() if it not in self._producer.delivered}
 
 
-def deleted(trial: Trial, steps: int = STEPS, keys: int = 1, returns: bool = False) -> None:
+def deleted(trial: Trial, steps: int = STEPS, keys: int = 1, returns: bool = False, mode: str | None = None) -> None:
     """One of a producer's two topics is deleted. With more keys, the other then gets records for new partitions."""
-    host, topic, producer = trial.host, trial.topic, trial.producer()
+    host, topic, producer = trial.host, trial.topic, trial.producer(mode)
     host.do("create", topic, 1)
     producer.deliver(topic)
     traffic = Traffic(trial, producer)
@@ -242,6 +246,8 @@ def deleted(trial: Trial, steps: int = STEPS, keys: int = 1, returns: bool = Fal
         traffic.step(keys if step % 5 == 0 else 1)
     what = f"the healthy topic pauses for {traffic.pause:.1f} s, or {traffic.pause_by_clock:.1f} s by the clock"
     trial.checks.append((what, traffic.pause <= MAX_PAUSE_SECONDS, f"the limit is {MAX_PAUSE_SECONDS} s"))
+    errors = host.do("errors", traffic.topic).split()
+    trial.checks.append(("no request for the healthy topic closes its connection", "closed" not in errors, errors))
     if returns:
         producer.require("reports each record", lambda: producer.unreported == 0)
     trial.judge(producer, traffic.topic)
@@ -267,6 +273,21 @@ def appearing(trial: Trial, is_recreated: bool) -> None:
     trial.judge(producer)
 
 
+def compressed(trial: Trial) -> None:
+    host, topic = trial.host, trial.topic
+    for codec in CODECS:
+        trial.topic = f"{topic}-{codec}"
+        host.do("create", trial.topic, 2)
+        producer = trial.producer(codec)
+        producer.topic = trial.topic
+        producer.send(1_000)
+        producer.require("reports each record", lambda it=producer: it.unreported == 0)
+        # librdkafka and franz-go send a batch as it is if its compression gains nothing.
+        found = set(host.do("compression", trial.topic).split()) - {"none"}
+        trial.checks.append((f"it writes {codec}", found == {codec} and not producer.failed, (found, producer.failed)))
+        trial.judge(producer)
+
+
 FAULTY_WRITES = {
     "landed": partial(faulty_write, fault="landed"),
     "vanished": partial(faulty_write, fault="vanished"),
@@ -279,6 +300,7 @@ MISSING_TOPICS = {
     "deleted": deleted,
     "new-partitions": partial(deleted, steps=MANY_STEPS, keys=MANY_KEYS),
     "returning": partial(deleted, keys=MANY_KEYS, returns=True),
+    "returning-plain": partial(deleted, keys=MANY_KEYS, returns=True, mode=PLAIN),
     "appearing": partial(appearing, is_recreated=False),
     "recreated": partial(appearing, is_recreated=True),
 }
@@ -302,9 +324,10 @@ def run_scenarios(run_scenario: Callable[..., None], installed: Collection[Kind]
     the guide to `producer` or the `broker` layer. A write's outcome is unknown, or its leader or its response is lost,
     and the record's deadline passes. Or one of two topics is deleted, returns, or appears between two pipelined
     batches. No acknowledged record is lost, repeated or reordered, and the other topic pauses for at most two seconds.
-    Time in which a second producer is held up too does not count, so that a loaded machine passes. Only
-    `linked-deleted-guide` runs by default. `--only linked` runs all, and adds franz-go 1.22.0, which is expected to
-    lose a record after a lost leader or response.
+    Time in which a second producer is held up too does not count, so that a loaded machine passes. In
+    `returning-plain` the producers have no idempotence, and in `compressed` they write with each codec. These two and
+    `returning` run by default, on the guide's code. `--only linked` runs all, and adds franz-go 1.22.0, which is
+    expected to lose a record after a lost leader or response.
     """
     kinds = [kind for kind in PATIENT if kind in installed]
     if not kinds:
@@ -313,8 +336,12 @@ def run_scenarios(run_scenario: Callable[..., None], installed: Collection[Kind]
     if FRANZ_GO in kinds and is_selected:
         kinds.append(OLD_FRANZ_GO)
     # The way to write makes no difference to a topic that is missing.
-    for scenarios, modes in ((FAULTY_WRITES, (GUIDE, *LAYER)), (MISSING_TOPICS, (GUIDE, LAYER[-1]))):
+    for scenarios, modes in (
+        (FAULTY_WRITES, (GUIDE, *LAYER)),
+        (MISSING_TOPICS, (GUIDE, LAYER[-1])),
+        ({"compressed": compressed}, (GUIDE,)),
+    ):
         for what, steps in scenarios.items():
             for mode in modes:
                 name = f"{PREFIX}{what}-{mode}"
-                run_scenario(name, side_by_side, kinds, steps, flags=[mode], start=Host, by_default=name == IN_CI)
+                run_scenario(name, side_by_side, kinds, steps, flags=[mode], start=Host, by_default=name in IN_CI)

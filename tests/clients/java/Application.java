@@ -25,9 +25,12 @@ public final class Application {
 
     private Application(String broker, String mode) {
         this.broker = broker;
-        Map<String, Object> configs = mode.equals("hasty")
-            ? Map.of("bootstrap.servers", broker, "delivery.timeout.ms", 3000, "request.timeout.ms", 2900)
-            : Map.of("bootstrap.servers", broker);
+        Map<String, Object> configs = switch (mode) {
+            case "hasty" -> Map.of("bootstrap.servers", broker, "delivery.timeout.ms", 3000, "request.timeout.ms", 2900);
+            case "plain" -> Map.of("bootstrap.servers", broker, "enable.idempotence", false);
+            case "gzip", "snappy", "lz4", "zstd" -> Map.of("bootstrap.servers", broker, "compression.type", mode);
+            default -> Map.of("bootstrap.servers", broker);
+        };
         this.producer = new KafkaProducer<>(configs, new StringSerializer(), new ByteArraySerializer());
     }
 

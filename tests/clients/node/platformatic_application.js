@@ -6,7 +6,9 @@ const readline = require('node:readline')
 const { Producer } = require('@platformatic/kafka')
 
 const [broker, mode] = process.argv.slice(2)
-const producer = new Producer({ clientId: 'application', bootstrapBrokers: [broker], idempotent: mode === 'idempotent' })
+const producer = new Producer({ clientId: 'application', bootstrapBrokers: [broker], idempotent: mode !== 'default' })
+// Each open send listens for the producer's end.
+producer.setMaxListeners(0)
 
 /** @param {string[]} words */
 async function send([topic, from, count, size, keys]) {
@@ -16,7 +18,6 @@ async function send([topic, from, count, size, keys]) {
     value.writeInt32BE(number)
     return { topic, key: Buffer.from(String(number % Number(keys))), value }
   })
-  // This version advances its sequences with the response, so two calls at a time would use the same ones.
   await producer.send({ messages }).then(
     () => numbers.forEach(number => console.log(`delivered ${number}`)),
     error => numbers.forEach(number => console.log(`failed ${number} ${String(error).replaceAll('\n', ' ')}`)),
@@ -28,7 +29,8 @@ async function main() {
   for await (const line of readline.createInterface({ input: process.stdin })) {
     const [command, ...words] = line.split(' ')
     if (command !== 'send') throw new Error(`unknown command ${line}`)
-    await send(words)
+    const sent = send(words)
+    if (mode !== 'concurrent') await sent
     console.log('done')
   }
   process.exit()

@@ -14,6 +14,8 @@ MODES = {
     "expiring": {"enable.idempotence": True, "message.timeout.ms": 30_000},
     "hasty": {"enable.idempotence": True, "message.timeout.ms": 3_000},
     "acks=0": {"acks": 0},
+    "plain": {"enable.idempotence": False},
+    **{it: {"enable.idempotence": True, "compression.type": it} for it in ("gzip", "snappy", "lz4", "zstd")},
 }
 
 

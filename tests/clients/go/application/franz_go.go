@@ -13,10 +13,13 @@ type franzGo struct {
 }
 
 func newFranzGo(broker, mode string) library {
-	uncompressed := kgo.ProducerBatchCompression(kgo.NoCompression())
 	modes := map[string][]kgo.Opt{
-		"uncompressed": {uncompressed},
-		"hasty":        {uncompressed, kgo.RecordDeliveryTimeout(3 * time.Second)},
+		"hasty":  {kgo.RecordDeliveryTimeout(3 * time.Second)},
+		"plain":  {kgo.DisableIdempotentWrite()},
+		"gzip":   {kgo.ProducerBatchCompression(kgo.GzipCompression())},
+		"snappy": {kgo.ProducerBatchCompression(kgo.SnappyCompression())},
+		"lz4":    {kgo.ProducerBatchCompression(kgo.Lz4Compression())},
+		"zstd":   {kgo.ProducerBatchCompression(kgo.ZstdCompression())},
 	}
 	return franzGo{broker, must(kgo.NewClient(append(modes[mode], kgo.SeedBrokers(broker))...))}
 }
