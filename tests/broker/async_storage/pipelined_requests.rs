@@ -347,7 +347,7 @@ fn a_verified_batch_that_has_waited_through_a_recovery_is_sent_again() {
 }
 
 #[test]
-fn a_batch_that_began_behind_a_damaged_one_is_refused_and_the_next_request_closes_the_connection() {
+fn a_batch_that_began_behind_a_damaged_one_closes_the_connection() {
     let mut host = Host::new();
     let mut corrupt = record(7, 0, false);
     *corrupt.last_mut().unwrap() ^= 1;
@@ -359,9 +359,7 @@ fn a_batch_that_began_behind_a_damaged_one_is_refused_and_the_next_request_close
     assert!(host.waiting.iter().map(|(_, it)| it.size_bytes()).eq([0, valid_bytes]));
     assert_eq!(host.write_all(8, Outcome::Stored), [ErrorCode::None]);
     let errors = [(); 2].map(|()| error(&host.respond(7).unwrap()));
-    assert_eq!(errors, [ErrorCode::CorruptMessage, ErrorCode::NotEnoughReplicas].map(Some));
-    host.receive(7, record(7, 0, false));
-    assert_eq!(error(&host.respond(7).unwrap()), None);
+    assert_eq!(errors, [Some(ErrorCode::CorruptMessage), None]);
     assert!(host.values(7).is_empty());
 }
 

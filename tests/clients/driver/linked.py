@@ -280,7 +280,8 @@ def compressed(trial: Trial) -> None:
         host.do("create", trial.topic, 2)
         producer = trial.producer(codec)
         producer.topic = trial.topic
-        producer.send(1_000)
+        # The applications in Go fill larger values with random bytes.
+        producer.send(1_000, 4, (2,))
         producer.require("reports each record", lambda it=producer: it.unreported == 0)
         # librdkafka and franz-go send a batch as it is if its compression gains nothing.
         found = set(host.do("compression", trial.topic).split()) - {"none"}

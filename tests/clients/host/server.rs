@@ -232,8 +232,9 @@ impl<P: Partition> Server<P> {
         if api_key == ApiKey::ApiVersions as i16 {
             let apis = [
                 (ApiKey::Produce, 3..=13),
-                // Without it, librdkafka does not write batches of the current format.
-                (ApiKey::Fetch, 4..=4),
+                // Without these, librdkafka writes neither the current format, nor zstd, nor LZ4.
+                (ApiKey::Fetch, 4..=10),
+                (ApiKey::FindCoordinator, 0..=0),
             ];
             return api_versions(api_version, apis, &[]);
         }
