@@ -72,6 +72,15 @@ impl TransactionSupport {
         if self.adds_partitions() { EpochBump::Supported } else { EpochBump::Unsupported }
     }
 
+    /// The result of one partition in the coordinator's response. `OPERATION_NOT_ATTEMPTED` only says that
+    /// another partition has failed, and clients would not retry it. So it counts as no response.
+    pub(crate) const fn result_of_partition(code: ErrorCode) -> ErrorCode {
+        match code {
+            ErrorCode::OperationNotAttempted => ErrorCode::NetworkException,
+            code => code,
+        }
+    }
+
     /// The error in the `Produce` response for this error of the coordinator.
     pub const fn produce_error(self, error: ErrorCode) -> ErrorCode {
         match error {
