@@ -26,6 +26,8 @@ Each client's program reads one command a line, and prints `done` or `failed REA
     copy GROUP PROTOCOL INPUT OUTPUT COUNT       joins the group, sends COUNT records of INPUT to OUTPUT and their
                                                  offsets to the open transaction, and leaves;
                                                  Java and confluent-kafka only
+    offset GROUP TOPIC OFFSET                    sends that offset of partition 0 to the open transaction;
+                                                 Java and confluent-kafka only
     flush                                        waits until all of them are acknowledged
     begin, commit, abort                         a transaction of that producer; commit flushes first
     quit                                         closes producer and consumer and ends

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Callable, Collection
 from functools import partial
+from itertools import groupby, product
 
 from client import Batch, Record
 from diskless import wait
@@ -22,6 +23,13 @@ WRITE_FAULTS = "refused", "landed", "vanished", "moved", "truncated", "restart-b
 # The words of the host's command `fail`: before a transaction's first batch, and before its end.
 AT_START = (*(f"batch {it}" for it in WRITE_FAULTS), "verification", "coordinator")
 AT_END = (*(f"marker {it}" for it in WRITE_FAULTS), "coordinator")
+OFFSETS = "__consumer_offsets"
+WIDE_PARTITIONS, WIDE_TRANSACTIONS = 500, 6
+
+
+def counts_of(host: Host, topic: str) -> Counter[str]:
+    pairs = (it.split("=") for it in host.do("counts", topic).split())
+    return Counter({name: int(number) for name, number in pairs})
 
 
 class Trial:
@@ -35,8 +43,7 @@ class Trial:
         self._sent = self._faults = 0
 
     def counts(self) -> Counter[str]:
-        pairs = (it.split("=") for it in self.host.do("counts", self.topic).split())
-        return Counter({name: int(number) for name, number in pairs})
+        return counts_of(self.host, self.topic)
 
     def read_from_start(self) -> None:
         self._consumed = []
@@ -121,15 +128,59 @@ def through_faults(report: Report, host: Host, launcher: Launcher, kind: Kind, l
     trial.client.quit()
 
 
+def wide(report: Report, host: Host, launcher: Launcher) -> None:
+    client, topic = launcher(JAVA), "wide"
+    host.do("create", topic, WIDE_PARTITIONS)
+    client.do("open", topic)
+    for index in range(WIDE_TRANSACTIONS):
+        client.do("begin")
+        client.do("send", *Batch(topic, WIDE_PARTITIONS, index * WIDE_PARTITIONS, WIDE_PARTITIONS, "v"))
+        client.do("commit")
+    counts = counts_of(host, topic)
+    report.check("the leader adds each partition", counts["additions"] >= WIDE_PARTITIONS * WIDE_TRANSACTIONS, counts)
+    report.check("no batch gets an error", counts["errors"] == 0, counts)
+    client.quit()
+
+
+def offsets(report: Report, host: Host, launcher: Launcher, kind: Kind) -> None:
+    client, topic, committed = launcher(kind), kind.name, []
+    for name in (topic, OFFSETS):
+        host.do("create", name, 1)
+    client.do("open", topic)
+    faults = (*(f"batch {it}" for it in WRITE_FAULTS), "verification")
+    for offset, (end, fault) in enumerate(product(("commit", "abort"), faults), start=1):
+        host.do("fail", OFFSETS, fault)
+        client.do("begin")
+        client.do("offset", "group", topic, offset)
+        client.do(end)
+        committed += [offset] * (end == "commit")
+    counts = counts_of(host, OFFSETS)
+    report.check("each commit has met its fault", counts["faults"] == 2 * len(faults), counts)
+    client.do("committed")
+    client.do("assign", f"{OFFSETS}:1")
+    records = client.do("poll", MAX_POLLS, len(committed)) + client.do("poll", 100, 0)
+    # The retry after an unknown outcome stores the same offset again, as with Kafka.
+    found = [offset for offset, _ in groupby(int(it.value) for it in records)]
+    report.check("the log has the committed offsets in order, and no aborted one", found == committed, found)
+    client.quit()
+
+
 def run_scenarios(run_scenario: Callable[..., None], installed: Collection[Kind]) -> None:
     """Java, franz-go and confluent-kafka commit and abort on `tests/clients/host`, at each level of
     `transaction.version`. It has a `ProducerQueue` for each partition, and a `TransactionCoordinator` on another
     thread. The write of a batch or a marker is refused, has an unknown outcome, or is followed by a new leader epoch or
     a truncation. A verification is lost. The coordinator or the whole broker restarts, within its process. No client
     reports an error, and its `read_committed` consumer gets each committed record once and in order, and no other.
+
+    In `offsets`, the batch of a `TxnOffsetCommit` of Java or confluent-kafka meets those faults. In `wide`, Java has
+    transactions of 500 partitions and gets no error, although the coordinator takes 2 ms to commit an addition.
     """
     # Each client has a host of its own. franz-go gives up `InitProducerId` if a restart hits its new connection.
     for kind in (it for it in VERSIONS if it in installed):
         for level in (1, 2):
             name, mode = f"{PREFIX}{level}-{kind.name}", f"transactions-{level}"
             run_scenario(name, through_faults, kind, level, flags=[mode], start=Host)
+            if kind != FRANZ_GO and level <= VERSIONS[kind]:
+                run_scenario(f"{PREFIX}offsets-{level}-{kind.name}", offsets, kind, flags=[mode], start=Host)
+    if JAVA in installed:
+        run_scenario(f"{PREFIX}wide", wide, flags=["transactions-2"], start=Host)

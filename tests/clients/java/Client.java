@@ -77,6 +77,7 @@ public final class Client {
             case "open" -> open(words[1]);
             case "send" -> send(words[1], Integer.parseInt(words[2]), Integer.parseInt(words[3]),
                 Integer.parseInt(words[4]), words[5]);
+            case "offset" -> sendOffset(words[1], new TopicPartition(words[2], 0), Long.parseLong(words[3]));
             case "flush" -> flush();
             case "begin" -> producer.beginTransaction();
             case "commit" -> {
@@ -151,6 +152,13 @@ public final class Client {
         for (int i = from; i < from + count; i++) {
             producer.send(new ProducerRecord<>(topic, i % partitions, null, label + "-" + i),
                 (sent, error) -> failure.compareAndSet(null, error));
+        }
+    }
+
+    private void sendOffset(String group, TopicPartition partition, long offset) {
+        Map<String, Object> configs = Map.of("bootstrap.servers", broker, "group.id", group);
+        try (var member = new KafkaConsumer<>(configs, new StringDeserializer(), new StringDeserializer())) {
+            producer.sendOffsetsToTransaction(Map.of(partition, new OffsetAndMetadata(offset)), member.groupMetadata());
         }
     }
 

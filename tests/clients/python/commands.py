@@ -40,6 +40,8 @@ def _execute(client, words):
             client.consume(group, int(count), topics)
         case ["copy", group, protocol, source, output, count]:
             client.copy(group, protocol, source, output, int(count))
+        case ["offset", group, topic, offset]:
+            client.send_offset(group, topic, int(offset))
         case ["assign", *topics]:
             pairs = (topic.rsplit(":", 1) for topic in topics)
             client.assign({(topic, p) for topic, partitions in pairs for p in range(int(partitions))})

@@ -89,6 +89,12 @@ class Client:
         member.committed([TopicPartition(output, 0)], 30)
         member.close()
 
+    def send_offset(self, group: str, topic: str, offset: int) -> None:
+        member = Consumer({**self._broker, "group.id": group})
+        offsets = [TopicPartition(topic, 0, offset)]
+        self._producer.send_offsets_to_transaction(offsets, member.consumer_group_metadata(), 30)
+        member.close()
+
     def produce(self, topic, values):
         self._deliver(topic, ({"partition": partition, "value": value} for partition, value in values))
 
