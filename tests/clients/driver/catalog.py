@@ -84,7 +84,7 @@ DESCRIPTIONS: Descriptions = {
     "host-broker-layer-descriptors": broker_layer.idle_connections,
     "check-broker-layer": "The same as `check`, on one broker of `examples/broker_layer` and on two.",
     "transform": transform.transform,
-    "host-exactly-once": "The same as `transform`, on `examples/exactly_once.rs`, through the proxy of `host-memory`.",
+    "host-exactly-once": "The same as `transform`, on `examples/exactly_once`, through the proxy of `host-memory`.",
     "host-exactly-once-restart": restart.restart,
     "host-exactly-once-released": released.serves_all,
     "diskless-directory": "The same as `transform`, on `crates/diskless`, through the proxy of `host-memory`.",

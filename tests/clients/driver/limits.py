@@ -65,7 +65,7 @@ def transaction_timeout(report: Report, example: Example, _: Launcher) -> None:
 
 
 def surroundings(report: Report, example: Example, launcher: Launcher) -> None:
-    """Without a client: `diskless` and `exactly_once.rs` start after a crash. They go on with their output on a full
+    """Without a client: `diskless` and `exactly_once` start after a crash. They go on with their output on a full
     disk, and with more connections than descriptors.
     """
     is_one_file = example.name == "exactly-once"

@@ -1,4 +1,4 @@
-"""`examples/exactly_once.rs` serves all of a directory that its release 0.1.2 wrote.
+"""`examples/exactly_once` serves all of a directory that its release 0.1.2 wrote.
 
 librdkafka wrote it with a `Pipeline`. Each input has 120 records, of which 90 are copied and committed, each after an
 aborted copy. The copy of the last 30 is aborted for one input, and open for the other. The group `plain` has consumed
@@ -34,7 +34,7 @@ def start(log: Path) -> Host:
 
 
 def serves_all(report: Report, host: Host, launcher: Launcher, kind: Kind) -> None:
-    """`examples/exactly_once.rs` imports `tests/released/directories/exactly_once`, with compacted internal logs, torn
+    """`examples/exactly_once` imports `tests/released/directories/exactly_once`, with compacted internal logs, torn
     writes, and an open and an aborted transaction. It serves the same topic ids and batches, recognises a retry, and
     groups and a pipeline continue at their offsets.
     """

@@ -1,4 +1,4 @@
-"""`examples/exactly_once.rs` is killed, and continues from its data directory as if nothing had happened."""
+"""`examples/exactly_once` is killed, and continues from its data directory as if nothing had happened."""
 
 import subprocess
 from collections.abc import Callable
@@ -83,7 +83,7 @@ def records(topic: str, start: int, count: int) -> Batch:
 
 
 def restart(report: Report, host: Host, launcher: Launcher, kind: Kind, directory: Path) -> None:
-    """For the Java client and confluent-kafka: `examples/exactly_once.rs` has a data directory, which a second one is
+    """For the Java client and confluent-kafka: `examples/exactly_once` has a data directory, which a second one is
     refused. Each coordinator rewrites one record 1,200 times, and the file stays smaller than these writes. The broker
     is killed with one transaction aborted, one open, and one Produce response outstanding, and its file gets a torn
     write. After the restart a topic has its id, a group resumes at its committed offsets, the open transaction commits,

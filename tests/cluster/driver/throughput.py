@@ -24,7 +24,7 @@ in the broker and in the relay. It sends 20,000 batches to one partition, with `
 Many of the leader's system calls wake threads or wait. One event loop that also writes would avoid them, but would use
 only one core, and would let a slow disk stall every log. A host of the whole broker can be such a loop.
 
-With `--single` it prints the steps of one batch in `exactly_once.rs` with a data directory, and in a relay without
+With `--single` it prints the steps of one batch in `exactly_once` with a data directory, and in a relay without
 followers. Both write a batch to a file with one call, and do not sync it. The example also parses each batch, and keeps
 it in memory.
 """
@@ -240,7 +240,7 @@ def main() -> None:
     parser.add_argument("--partitions", type=int, default=1_000, metavar="N", help="of the idle cluster (1,000)")
     parser.add_argument("--only-produce", action="store_true", help="only the first rows, and without Kafka's brokers")
     parser.add_argument("--only-steps", action="store_true", help="only the table of the steps of one batch")
-    parser.add_argument("--single", action="store_true", help="instead, the steps of a batch in exactly_once.rs")
+    parser.add_argument("--single", action="store_true", help="instead, the steps of a batch in exactly_once")
     options = parser.parse_args()
     limit(3600)
     if options.single:
