@@ -6,6 +6,7 @@ use crate::host::{Host, config, frame};
 use crate::timing::{is_measuring, print_median};
 use kafka_coordination::group::GroupConfig;
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+use kafka_coordination::wire::dispatch::RequestOrder;
 use kafka_coordination::wire::kafka_protocol::messages::ListTransactionsRequest;
 use kafka_coordination::wire::stored_groups::{StoredGroups, StoredGroupsOutput as Output};
 use kafka_coordination::{
@@ -102,8 +103,9 @@ fn subscribe(image: &ClusterImage, regex: &str) -> (Duration, Duration) {
     let clock = &mut ManualClock::new(Timestamp::from_millis(0));
     let mut groups = start(image, clock);
     let join = frame(1, 0, consumer_join("g", &[]).with_subscribed_topic_regex(Some(text(regex))));
+    let (client, connection) = ([127, 0, 0, 1].into(), RequestOrder::new(1).accept());
     let heartbeat =
-        timed(|| groups.request(RequestId(0), join, [127, 0, 0, 1].into(), |_, _| true, &*clock));
+        timed(|| groups.request(RequestId(0), join, client, &connection, |_, _| true, &*clock));
     let steps = (0..MAX_STEPS).map_while(|_| {
         clock.advance(PAUSE_MS);
         let is_due = groups.next_deadline().is_some_and(|it| it <= clock.monotonic());

@@ -4,6 +4,7 @@ use super::store::{Rows, Store, WriteError};
 use kafka_coordination::group::GroupConfig;
 use kafka_coordination::metadata::{ClusterImage, ImageChanges};
 use kafka_coordination::wire::bytes::Bytes;
+use kafka_coordination::wire::dispatch::ConnectionOrder;
 use kafka_coordination::wire::stored_groups::{RowWrite, StoredGroups, StoredGroupsOutput};
 use kafka_coordination::{Clock, Random, RequestId, WriteOutcome};
 use std::collections::HashMap;
@@ -67,12 +68,18 @@ impl<C: Clock> Host<C> {
         self.groups.apis().collect()
     }
 
-    pub(crate) fn request(&mut self, frame: Bytes, client: IpAddr, reply: Sender<Bytes>) {
+    pub(crate) fn request(
+        &mut self,
+        frame: Bytes,
+        client: IpAddr,
+        connection: &ConnectionOrder,
+        reply: Sender<Bytes>,
+    ) {
         self.last_request += 1;
         let id = RequestId(self.last_request);
         self.replies.insert(id, reply);
         // This broker has no ACLs, so each client may do everything.
-        self.groups.request(id, frame, client, |_, _| true, &self.clock);
+        self.groups.request(id, frame, client, connection, |_, _| true, &self.clock);
     }
 
     pub(crate) fn image_changed(&mut self, image: ClusterImage, changes: &ImageChanges) {

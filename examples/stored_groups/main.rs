@@ -30,6 +30,7 @@ use kafka_coordination::SystemClock;
 use kafka_coordination::group::GroupConfig;
 use kafka_coordination::metadata::MetadataImage;
 use kafka_coordination::wire::bytes::Bytes;
+use kafka_coordination::wire::dispatch::ConnectionOrder;
 use kafka_coordination::wire::kafka_protocol::messages::ResponseKind;
 use rand::rngs::StdRng;
 use server::{Request, Server};
@@ -38,6 +39,7 @@ use std::io::{self, Write};
 use std::net::{IpAddr, TcpListener};
 use std::path::Path;
 use std::process::{self, ExitCode};
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 use std::{env, panic, thread};
@@ -50,7 +52,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An input of the thread that owns the host.
 enum Event {
-    GroupRequest(Bytes, IpAddr, Sender<Bytes>),
+    GroupRequest(Bytes, IpAddr, Arc<ConnectionOrder>, Sender<Bytes>),
     Request(Box<Request>, Sender<ResponseKind>),
     Completed(Completion),
 }
@@ -111,7 +113,9 @@ fn run(directory: &Path, port: u16) -> Result<(), Box<dyn Error>> {
         _ = turn.try_send(());
         let timeout = host.poll()?.unwrap_or(Duration::MAX);
         match events.recv_timeout(timeout.min(WARNING_INTERVAL / 2)) {
-            Ok(Event::GroupRequest(frame, client, reply)) => host.request(frame, client, reply),
+            Ok(Event::GroupRequest(frame, client, connection, reply)) => {
+                host.request(frame, client, &connection, reply);
+            }
             Ok(Event::Completed(result)) => host.completed(result).map_err(in_file("groups"))?,
             Ok(Event::Request(request, reply)) => {
                 let changed = topic_requests::respond(&request.body, &mut topics, &mut host);

@@ -7,7 +7,7 @@ use crate::groups::MAX_METADATA;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::metadata::{ClusterImage, TopicView};
 use kafka_coordination::wire::bytes::{Bytes, BytesMut};
-use kafka_coordination::wire::dispatch::{self, Context};
+use kafka_coordination::wire::dispatch::{self, ConnectionOrder, Context, RequestOrder};
 use kafka_coordination::wire::kafka_protocol::messages::{
     ApiKey, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, RequestHeader,
     RequestKind, ResponseKind,
@@ -61,14 +61,17 @@ pub(crate) struct Server {
 /// Gives each connection a thread.
 pub(crate) fn accept(listener: &TcpListener, server: Server) {
     let server = Arc::new(server);
+    let mut order = RequestOrder::new(rand::random());
     for client in listener.incoming() {
         let started = client.and_then(|client| {
             if Arc::strong_count(&server) > MAX_CONNECTIONS {
                 return Err(io::Error::other("there are `MAX_CONNECTIONS` already"));
             }
             let server = Arc::clone(&server);
+            // In the connection's own thread, an older connection could count as the newer one.
+            let connection = Arc::new(order.accept());
             thread::Builder::new().spawn(move || {
-                if let Err(error) = serve(&client, &server) {
+                if let Err(error) = serve(&client, &connection, &server) {
                     tracing::info!(%error, "connection closed");
                 }
             })
@@ -81,7 +84,11 @@ pub(crate) fn accept(listener: &TcpListener, server: Server) {
 }
 
 /// Handles one request after the other, until the client disconnects or sends an invalid one.
-fn serve(mut client: &TcpStream, server: &Server) -> Result<(), Box<dyn Error>> {
+fn serve(
+    mut client: &TcpStream,
+    connection: &Arc<ConnectionOrder>,
+    server: &Server,
+) -> Result<(), Box<dyn Error>> {
     client.set_nodelay(true)?;
     client.set_read_timeout(Some(IDLE_TIMEOUT))?;
     client.set_write_timeout(Some(IDLE_TIMEOUT))?;
@@ -91,7 +98,13 @@ fn serve(mut client: &TcpStream, server: &Server) -> Result<(), Box<dyn Error>> 
         let preamble = Preamble::read(&frame)?;
         let bytes = if server.group_apis.iter().any(|(key, _)| *key == preamble.api_key) {
             let (reply, response) = mpsc::channel();
-            server.events.send(Event::GroupRequest(frame, client.peer_addr()?.ip(), reply))?;
+            let address = client.peer_addr()?.ip();
+            server.events.send(Event::GroupRequest(
+                frame,
+                address,
+                Arc::clone(connection),
+                reply,
+            ))?;
             response.recv()?
         } else {
             let mut bytes = BytesMut::new();

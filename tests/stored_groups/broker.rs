@@ -11,6 +11,7 @@ use crate::topics::{Change, Topics};
 use kafka_coordination::group::GroupConfig;
 use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::wire::bytes::Bytes;
+use kafka_coordination::wire::dispatch::RequestOrder;
 use kafka_coordination::wire::kafka_protocol::messages::{ApiKey, RequestKind, ResponseKind};
 use kafka_coordination::wire::{Preamble, decode_request};
 use kafka_coordination::{Clock, ErrorCode, Monotonic, SeededRandom, Timestamp};
@@ -95,7 +96,8 @@ impl Machine {
             mistake: self.mistake,
             has_downgraded: false,
         };
-        let mut broker = Broker { program, image: topics.image(), topics, store };
+        let order = RequestOrder::new(seed);
+        let mut broker = Broker { program, order, image: topics.image(), topics, store };
         broker.poll();
         Ok(broker)
     }
@@ -212,6 +214,8 @@ impl Response {
 
 pub(crate) struct Broker {
     program: Program,
+    /// Each request has a connection of its own.
+    order: RequestOrder,
     pub(crate) image: ClusterImage,
     topics: Topics<FileStore<SimulatedDisk>>,
     pub(crate) store: ObservedStore,
@@ -232,7 +236,7 @@ impl Broker {
                 assert!(host.apis().iter().any(|it| it.0 == key as i16));
                 let (preamble, (reply, frames)) =
                     (Preamble::read(&frame).unwrap(), mpsc::channel());
-                host.request(frame, CLIENT, reply);
+                host.request(frame, CLIENT, &self.order.accept(), reply);
                 Response::Frame(preamble, frames)
             }
             Program::Released(host, ..) => {

@@ -503,8 +503,9 @@ fn an_output_is_due_at_once_and_a_poll_that_is_overdue_causes_a_warning() {
 fn the_id_of_an_open_request_causes_a_warning_and_is_free_after_its_output() {
     let mut host = Fixture::serving();
     let send = |host: &mut Fixture, id, frame| {
-        let (client, clock) = ([127, 0, 0, 1].into(), &host.clock);
-        let send = || host.groups.request(RequestId(id), frame, client, |_, _| true, clock);
+        let (client, connection, clock) = ([127, 0, 0, 1].into(), &host.connection, &host.clock);
+        let send =
+            || host.groups.request(RequestId(id), frame, client, connection, |_, _| true, clock);
         warnings(send).1.iter().filter(|it| it.contains("an id of its own")).count()
     };
     for frame in [fetch(BILLING), fetch(BILLING).slice(..3)] {

@@ -40,6 +40,7 @@ mod disk;
 mod edited_rows;
 mod fixture;
 mod import;
+mod late_requests;
 mod model;
 mod move_to_log;
 mod parts;

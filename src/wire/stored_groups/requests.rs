@@ -11,9 +11,12 @@ use kafka_protocol::messages::{ApiKey, RequestHeader};
 use super::{StoredGroups, StoredGroupsOutput};
 use crate::error_code::ErrorCode;
 use crate::events::{info, warn};
+use crate::metadata::ClusterImage;
 use crate::request_id::RequestId;
 use crate::time::Clock;
-use crate::wire::dispatch::{self, Call, Context, Exchange, Operation, Reply, Resource};
+use crate::wire::dispatch::{
+    self, Call, ConnectionOrder, Context, Exchange, Operation, Reply, Resource,
+};
 use crate::wire::{Preamble, WireError, decode_request, encode_response};
 
 /// The last version of `OffsetCommit` and `OffsetFetch` that has the names of topics.
@@ -66,6 +69,11 @@ impl StoredGroups {
     /// and later requests can overtake it. So, as in Kafka, pass in the next request of a connection only
     /// after the response. Limit the size of frames too, since [decoding](decode_request) amplifies it.
     ///
+    /// A client that reconnects can leave a request behind, which would move an offset back or fence a
+    /// static member. By its `connection`, such a [late request](dispatch::RequestOrder) is refused. Get it
+    /// from [`RequestOrder::accept`](dispatch::RequestOrder::accept) when the socket is accepted. Keep one
+    /// `RequestOrder` for all listeners of the broker, also if it has several `StoredGroups` or replaces one.
+    ///
     /// `authorizer` returns whether the principal of this request may perform an operation. It is called
     /// for [the checks of Kafka](crate::wire::group#access-control), and kept until the response, or
     /// until the regular expressions of a heartbeat are resolved. A broker without ACLs passes
@@ -75,6 +83,7 @@ impl StoredGroups {
         id: RequestId,
         frame: Bytes,
         client: IpAddr,
+        connection: &ConnectionOrder,
         authorizer: impl Fn(Operation, Resource<'_>) -> bool + Send + Sync + 'static,
         clock: &impl Clock,
     ) {
@@ -86,7 +95,7 @@ impl StoredGroups {
                 "two open requests have one id, so a client can get the response of another"
             );
         }
-        match self.decode(id, frame, client, Arc::new(authorizer)) {
+        match self.decode(id, frame, client, connection, Arc::new(authorizer)) {
             Ok(request) => {
                 self.last_id += 1;
                 self.advance(self.last_id, request, clock);
@@ -100,10 +109,11 @@ impl StoredGroups {
     }
 
     fn decode(
-        &self,
+        &mut self,
         id: RequestId,
         frame: Bytes,
         client: IpAddr,
+        connection: &ConnectionOrder,
         authorizer: Authorizer,
     ) -> Result<Request, WireError> {
         let preamble @ Preamble { api_key, api_version, .. } = Preamble::read(&frame)?;
@@ -119,19 +129,11 @@ impl StoredGroups {
             });
         }
         let (header, body) = decode_request(frame)?;
-        let context = self.context(&header, client, &authorizer).with_topic_regexes();
-        let exchange = Exchange::new(body, &context).map_err(|_| unsupported())?;
+        let context =
+            context(&header, client, &self.inputs.image, &authorizer).with_topic_regexes();
+        let exchange =
+            connection.begin(body, &context, || &mut self.order).map_err(|_| unsupported())?;
         Ok(Request { id, preamble, client, authorizer, exchange })
-    }
-
-    /// All groups are in one shard, and there is none for transactions.
-    fn context<'a>(
-        &'a self,
-        header: &'a RequestHeader,
-        client: IpAddr,
-        authorizer: &'a Authorizer,
-    ) -> Context<'a> {
-        Context::new(header, client, &self.inputs.image, 1, 0).with_authorizer(&**authorizer)
     }
 
     /// Starts the calls of a request, and responds if none has to wait.
@@ -159,7 +161,8 @@ impl StoredGroups {
     fn response(&self, request: Request) -> StoredGroupsOutput {
         let Request { id: request, preamble, client, authorizer, exchange } = request;
         let header = RequestHeader::default().with_request_api_version(preamble.api_version);
-        let response = exchange.into_response(&self.context(&header, client, &authorizer));
+        let response =
+            exchange.into_response(&context(&header, client, &self.inputs.image, &authorizer));
         let mut frame = BytesMut::new();
         match encode_response(preamble, &response, &mut frame) {
             Ok(()) => StoredGroupsOutput::Respond { request, frame: frame.freeze() },
@@ -202,4 +205,14 @@ impl StoredGroups {
             clock.timestamp(),
         );
     }
+}
+
+/// All groups are in one shard, and there is none for transactions.
+fn context<'a>(
+    header: &'a RequestHeader,
+    client: IpAddr,
+    image: &'a ClusterImage,
+    authorizer: &'a Authorizer,
+) -> Context<'a> {
+    Context::new(header, client, image, 1, 0).with_authorizer(&**authorizer)
 }
