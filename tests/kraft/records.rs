@@ -12,8 +12,10 @@ use kafka_coordination::kraft::log::{
 };
 use kafka_coordination::kraft::message::{BatchContent, LogBatch};
 use kafka_coordination::kraft::voters::{
-    KRaftVersion, ListenerName, ReplicaKey, UnknownKRaftVersion, VoterSet,
+    BlankListenerName, Endpoint, Endpoints, KRaftVersion, ListenerName, ReplicaKey,
+    SupportedVersions, UnknownKRaftVersion, VoterNode, VoterSet,
 };
+use proptest::prelude::*;
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |string, byte| format!("{string}{byte:02x}"))
@@ -253,6 +255,67 @@ fn a_record_whose_upper_cased_listener_name_is_too_long_is_invalid() {
         let record = VotersRecord::decode(&mut bytes.as_slice()).unwrap();
         let too_long = |length| RecordError::StringTooLong { field: "name", length }.into();
         assert_eq!(record.to_voter_set().err(), rejected_length.map(too_long));
+    }
+}
+
+/// Strings that are ordinary, blank, or near the limit before or after they are upper-cased.
+fn endpoint_string() -> impl Strategy<Value = String> {
+    let characters = vec![' ', '\t', '\0', '\u{a0}', 'a', 'A', '\u{131}', '\u{390}'];
+    let short = prop::collection::vec(prop::sample::select(characters), 0..4);
+    // Upper-cased, U+0131 has one byte instead of two, and U+0390 has six.
+    let starts = vec![("a", 32_765), ("\u{131}", 16_382), ("\u{390}", 5_461)];
+    let start = prop::option::weighted(0.15, prop::sample::select(starts));
+    (start, short).prop_map(|(start, end)| {
+        let mut string = start.map_or_else(String::new, |(letter, count)| letter.repeat(count));
+        string.extend(end);
+        string
+    })
+}
+
+proptest! {
+    #![proptest_config(crate::seed::cases(256))]
+    #[test]
+    fn a_voter_set_is_encoded_exactly_if_its_record_can_be_decoded(
+        addresses in prop::collection::vec(prop::collection::vec((endpoint_string(), endpoint_string()), 0..3), 0..3),
+    ) {
+        let set = VoterSet::new(addresses.iter().zip(0..).map(|(addresses, id)| VoterNode {
+            key: ReplicaKey::without_directory(id),
+            endpoints: addresses.iter().map(|(name, host)| Endpoint::new(&**name, &**host, 1)).collect(),
+            supported_versions: SupportedVersions::ALL,
+        }));
+        let unchecked = set.iter().map(|voter| RecordVoter {
+            key: voter.key,
+            endpoints: voter.endpoints.iter().map(|it| {
+                RecordEndpoint { name: it.listener.as_str(), host: &it.host, port: it.port }
+            }),
+            min_supported_version: voter.supported_versions.min(),
+            max_supported_version: voter.supported_versions.max(),
+        });
+        let (mut record, mut encoded) = (Vec::new(), Vec::new());
+        let is_readable = encode_voters(0, unchecked, &mut record).is_ok()
+            && VoterSet::decode(&mut record.as_slice()).is_ok();
+        prop_assert_eq!(set.encode(&mut encoded).is_ok(), is_readable);
+        let expected: &[u8] = if is_readable { &record } else { &[] };
+        prop_assert!(encoded == expected);
+    }
+}
+
+#[test]
+fn a_blank_listener_name_is_reported_as_such_wherever_it_stands() {
+    for names in [["", "C"], ["C", ""]] {
+        let voter =
+            record_voter(names.map(|name| RecordEndpoint { name, host: "h", port: 1 }).into());
+        let mut bytes = Vec::new();
+        encode_voters(0, [voter].into_iter(), &mut bytes).unwrap();
+        assert_eq!(VoterSet::decode(&mut bytes.as_slice()), Err(BlankListenerName.into()));
+
+        let voter = VoterNode {
+            key: ReplicaKey::without_directory(1),
+            endpoints: Endpoints::new(names.map(|name| Endpoint::new(name, "h", 1))),
+            supported_versions: SupportedVersions::ALL,
+        };
+        let error = VoterSet::new([voter]).encode(&mut bytes).unwrap_err();
+        assert_eq!(error.to_string(), BlankListenerName.to_string());
     }
 }
 
