@@ -21,8 +21,8 @@ const REGEX_WORK: usize = 2_000;
 const NAME_WORK: usize = 20;
 /// What a name that matches costs in the authorizer and in the report.
 const MATCH_WORK: usize = 100;
-/// With more resolutions than this, each compiles its regex again in each turn. A compiled regex and
-/// its cache can take about 10 MiB.
+/// How many resolutions keep their compiled regex between turns. With its cache, one can take about
+/// 10 MiB. The others compile it again in each turn, until one of these has ended.
 const MAX_KEPT_PATTERNS: usize = 8;
 /// The limit on the partial results of all resolutions.
 const MAX_HELD_BYTES: usize = 256 << 20;
@@ -121,12 +121,20 @@ impl Resolver {
     }
 
     pub(super) fn advance_within(&mut self, budget: &mut Budget) {
-        let keeps_pattern = self.queue.len() <= MAX_KEPT_PATTERNS;
         let Some(resolution) = self.queue.front_mut() else { return };
         self.held_bytes -= resolution.held_bytes();
         resolution.advance(budget);
         self.held_bytes += resolution.held_bytes();
-        if !keeps_pattern {
+        // A resolution that still has a pattern has spent the budget, so a turn searches the queue once.
+        if resolution.scan.pattern.is_some()
+            && self
+                .queue
+                .iter()
+                .filter(|it| it.scan.pattern.is_some())
+                .nth(MAX_KEPT_PATTERNS)
+                .is_some()
+            && let Some(resolution) = self.queue.front_mut()
+        {
             resolution.scan.pattern = None;
         }
     }

@@ -136,7 +136,7 @@ fn a_cheap_regex_waits_for_one_turn_of_each_costly_one() {
 }
 
 #[test]
-fn many_resolutions_keep_no_patterns_and_still_end() {
+fn many_resolutions_keep_few_patterns_and_still_end() {
     let mut host = Host::new((0..2).map(|it| irregular(1_000 * (it + 1), 25)));
     let groups: Vec<_> = (0..=MAX_KEPT_PATTERNS).map(|it| format!("group-{it}")).collect();
     for group in &groups {
@@ -145,11 +145,25 @@ fn many_resolutions_keep_no_patterns_and_still_end() {
     for _ in &groups {
         host.turn(1);
     }
-    assert!(
-        host.resolver.queue.iter().all(|it| it.scan.pattern.is_none() && it.scan.pause.is_some())
-    );
+    let queue = &host.resolver.queue;
+    assert_eq!(queue.iter().filter(|it| it.scan.pattern.is_some()).count(), MAX_KEPT_PATTERNS);
+    assert!(queue.iter().all(|it| it.scan.pause.is_some()));
     host.finish(1);
     assert!(groups.iter().all(|group| host.topic_count(group, COSTLY) == 2));
+}
+
+#[test]
+fn a_resolution_beyond_the_kept_patterns_does_not_slow_the_others() {
+    let regex: Vec<_> = (0..1_000).map(|it| format!(r".*\.table{it:03}")).collect();
+    let [within, beyond] = [MAX_KEPT_PATTERNS, MAX_KEPT_PATTERNS + 1].map(|groups| {
+        let name = |it| format!("tenant-{:04}.production.table{:03}", it / 100, it % 100);
+        let mut host = Host::new((0..2_000).map(name));
+        (0..groups).for_each(|it| host.subscribe(&format!("group-{it}"), &regex.join("|")));
+        let turns = host.finish(Budget::TURN.0);
+        assert_eq!(turns.iter().sum::<usize>(), groups * 2_000);
+        turns.len()
+    });
+    assert!(within > MAX_KEPT_PATTERNS && beyond <= 2 * within, "{within} and {beyond} turns");
 }
 
 #[test]
