@@ -23,7 +23,7 @@ thread_local! {
 
 /// Fsyncs the batches that await it. The log is not locked meanwhile, and is returned locked.
 ///
-/// Only one call may run at a time: of two fsyncs on one descriptor, only one gets an error.
+/// Only one call may run at a time, or the one that ends last could make committed batches wait again.
 pub(crate) fn sync_awaited(
     log: &Mutex<Log>,
     now: Timestamp,

@@ -1,14 +1,16 @@
 //! The file operations of a log, and a disk that is full for a while.
 
-use crate::log::{LastShutdown, Log, LogContext, LogResources, flush};
+use crate::log::{LastShutdown, Log, LogContext, LogResources, flush, sync_awaited};
 use crate::memory::budget::Budget;
 use crate::self_test::client::batch;
-use crate::storage::disk::injection;
+use crate::storage::disk::hold::Hold;
+use crate::storage::disk::injection::{self, AFTER_FSYNC};
 use crate::sync::lock;
 use crate::tests::crash::Directory;
 use kafka_coordination::{ErrorCode, Timestamp};
-use std::fs;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use std::{fs, thread};
 
 const NOW: Timestamp = Timestamp::from_millis(1_000);
 
@@ -110,4 +112,38 @@ fn the_recovery_point_does_not_rise_once_the_disk_has_failed() {
     });
     injection::clear();
     assert_eq!(recovery_points, [0, 1, 1]);
+}
+
+/// The system reports lost writes to only one of two fsyncs. Here the shared fsync has that error, and
+/// has not recorded it yet when the roll's own fsync succeeds.
+#[test]
+fn a_roll_has_the_outcome_of_an_fsync_that_overlaps_its_own() {
+    for fails in [false, true] {
+        let (mut context, directory) = (log_context(200), Directory::new("overlap").unwrap());
+        context.config.flush_messages = 1;
+        let log = Mutex::new(Log::open(&context, directory.path(), NOW).unwrap().0);
+        let append = || lock(&log).produce(&batch(&[1], 200).unwrap(), NOW).map(drop);
+        append().unwrap();
+        let hold = Hold::new(&directory.files("log").unwrap()[0]);
+        thread::scope(|threads| {
+            let shared = threads.spawn(|| {
+                if fails {
+                    injection::fail_next_fsync();
+                }
+                sync_awaited(&log, NOW).1
+            });
+            while !hold.is_reached() && !shared.is_finished() {
+                thread::sleep(Duration::from_millis(1));
+            }
+            hold.let_later_ones_pass();
+            let mut hold = Some(hold);
+            AFTER_FSYNC.set(Some(Box::new(move |_| drop(hold.take()))));
+            let rolled = append();
+            AFTER_FSYNC.set(None);
+            assert_eq!((rolled.is_err(), shared.join().unwrap().is_err()), (fails, fails));
+        });
+        // A snapshot would make the next start acknowledge the retry of the lost batch.
+        let count = |extension| directory.files(extension).unwrap().len();
+        assert_eq!((count("log"), count("snapshot")), if fails { (1, 0) } else { (2, 1) });
+    }
 }

@@ -37,6 +37,11 @@ impl Hold {
         self.0.is_reached.load(SeqCst)
     }
 
+    /// Holds only the operations that wait already.
+    pub(crate) fn let_later_ones_pass(&self) {
+        lock(&GATES).retain(|gate| !Arc::ptr_eq(gate, &self.0));
+    }
+
     /// Lets the operations continue, and asserts that they have waited until now.
     pub(crate) fn release(self) {
         let has_expired = *lock(&self.0.is_open);
@@ -46,7 +51,7 @@ impl Hold {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        lock(&GATES).retain(|gate| !Arc::ptr_eq(gate, &self.0));
+        self.let_later_ones_pass();
         *lock(&self.0.is_open) = true;
         self.0.opened.notify_all();
     }

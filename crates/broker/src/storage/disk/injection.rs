@@ -170,16 +170,18 @@ pub(super) fn record(mutation: Mutation<'_>) {
 }
 
 /// Stands in for an fsync, of which the tests would wait for thousands.
-pub(super) fn sync(file: &File, path: &Path) -> io::Result<()> {
+pub(super) fn sync(file: &File) -> io::Result<()> {
     hold::wait(file);
     let synced = MACHINE.with_borrow_mut(|it| it.check(&[Fault::FsyncNoSpace, Fault::FsyncIo]));
     with_tree(|tree| tree.synced(file, synced.is_ok()));
-    synced?;
+    synced
+}
+
+pub(super) fn after_sync(path: &Path) {
     if let Some(mut hook) = AFTER_FSYNC.take() {
         hook(path);
         AFTER_FSYNC.set(Some(hook));
     }
-    Ok(())
 }
 
 fn blocks(bytes: u64) -> u64 {

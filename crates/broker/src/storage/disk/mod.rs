@@ -14,7 +14,7 @@ use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
 use std::time::SystemTime;
 use tokio::sync::watch;
 
@@ -31,6 +31,14 @@ const EIO: i32 = 5;
 /// serves reads, but refuses appends. No recovery point rises, and the shutdown is not clean.
 pub(crate) static FIRST_DISK_FAILURE: LazyLock<watch::Sender<Option<String>>> =
     LazyLock::new(watch::Sender::default);
+
+/// The fsyncs whose outcome is not recorded yet.
+static RUNNING_FSYNCS: Mutex<Vec<Arc<Fsync>>> = Mutex::new(Vec::new());
+
+struct Fsync {
+    path: PathBuf,
+    has_succeeded: OnceLock<bool>,
+}
 
 /// Adds the path to an error. An error that indicates a failed disk also sets
 /// [`FIRST_DISK_FAILURE`], even if the caller ignores it.
@@ -377,14 +385,36 @@ pub(crate) fn sync(path: &Path) -> io::Result<()> {
 
 /// Fsyncs an open file. Any error is a disk failure, also a lack of space: the system may have dropped
 /// the pages that it could not write.
+///
+/// Of two fsyncs of one file, only one may get that error. So this one waits for those that overlap it,
+/// and fails with them. The failure of an earlier one is recorded by then, for [`check_not_failed`].
 pub(crate) fn sync_file(file: &File, path: &Path) -> io::Result<()> {
     #[cfg(test)]
     block(injection::check).map_err(with_path(path))?;
-    #[cfg(test)]
-    let synced = block(|| injection::sync(file, path));
-    #[cfg(not(test))]
-    let synced = block(|| file.sync_all());
-    synced.inspect_err(|error| record_failure(path, error)).map_err(with_path(path))
+    let running = || RUNNING_FSYNCS.lock().unwrap_or_else(PoisonError::into_inner);
+    block(|| {
+        let own = Arc::new(Fsync { path: path.into(), has_succeeded: OnceLock::new() });
+        running().push(Arc::clone(&own));
+        #[cfg(test)]
+        let synced = injection::sync(file);
+        #[cfg(not(test))]
+        let synced = file.sync_all();
+        let synced = synced.inspect_err(|error| record_failure(path, error));
+        // This comes before its own wait, so no two wait for each other.
+        own.has_succeeded.get_or_init(|| synced.is_ok());
+        running().retain(|it| !Arc::ptr_eq(it, &own));
+        synced?;
+
+        let others: Vec<_> = running().iter().filter(|it| it.path == path).cloned().collect();
+        #[cfg(test)]
+        injection::after_sync(path);
+        if others.iter().all(|it| *it.has_succeeded.wait()) {
+            Ok(())
+        } else {
+            Err(io::Error::other("another fsync of this file has failed"))
+        }
+    })
+    .map_err(with_path(path))
 }
 
 /// The bytes of a file, if it exists.
