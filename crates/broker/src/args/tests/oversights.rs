@@ -54,6 +54,41 @@ fn a_single_node_needs_a_directory_or_in_memory() {
 }
 
 #[test]
+fn a_single_node_creates_no_directory_whose_name_looks_misread() {
+    let root = Directory::new("oversight-misread").unwrap();
+    let path = root.path().display();
+    for (value, cause) in [
+        (format!("{path}/data # the big disk"), "comment"),
+        (format!("{path}/data\t! big, and fast"), "comment"),
+        (format!("\"{path}/data\""), "quotes"),
+        (format!("'{path}/data'"), "quotes"),
+        ("~/data".into(), "home directory"),
+        (format!("{path}/données"), "ISO-8859-1"),
+        // Its last byte reads as a space that does not break.
+        (format!("{path}/voilà"), "ISO-8859-1"),
+        (format!(r"{path}\topics"), "backslash"),
+    ] {
+        for key in ["log.dirs", "log.dir"] {
+            let file = format!("{key}={value}");
+            assert_eq!(refused("file", &[], &file), [key], "{file}");
+            let error = Args::with_properties(file, "").unwrap_err().to_string();
+            assert!(error.contains(cause) && !error.contains(&value), "{error}");
+        }
+    }
+    for name in ["data", "my data", "disk#1", "o'brien", "a~b", r"donn\u00e9es", r"\u65e5\u5fd7"] {
+        assert_eq!(refused("file", &[], &format!("log.dirs={path}/{name}")), [""; 0], "{name}");
+    }
+    // An earlier start may have created it, and stored records there.
+    for (value, name) in [("data # the big disk", "data # the big disk"), ("données", "donnÃ©es")]
+    {
+        fs::create_dir(root.path().join(name)).unwrap();
+        let file = format!("log.dirs={path}/{value}");
+        assert_eq!(refused("file", &[], &file), [""; 0], "{value}");
+        assert_eq!(Args::with_properties(file, "").unwrap().data_dir, Some(root.path().join(name)));
+    }
+}
+
+#[test]
 fn without_a_file_the_keys_of_a_file_are_refused() {
     for key in ["log.dirs", "listeners", "authorizer.class.name", "ssl.keystore.location"] {
         assert_eq!(refused(&format!("--in-memory --override {key}=a"), &[], ""), [key]);
