@@ -34,7 +34,8 @@ impl PartitionLog {
     /// # Errors
     /// [`CleanerError::StalePlan`].
     pub fn begin_cleaning(&self, plan: CleaningPlan) -> Result<OffsetMap, CleanerError> {
-        let plan = plan.revalidate(self.offsets())?;
+        let mut plan = plan.revalidate(self.offsets())?;
+        plan.partition = Some(self.partition().clone());
         #[cfg(feature = "cluster")]
         let plan = match &self.compacted {
             Some(it) => plan.replicated(it.replicated_offset, it.tombstone_hold_max_ms),

@@ -1,6 +1,7 @@
 //! Single rounds of the cleaner: compression, bad batches, limits, and mistakes of a host.
 
 use crate::codecs::{CODECS, COMPRESSIONS, Codecs, compress, decode, encode, horizon};
+use crate::events::warnings;
 use crate::stored_log::{OwnedRecord, StoredLog, at, encode_batch, encode_records, header_for};
 use kafka_coordination::TopicPartition;
 use kafka_coordination::broker::PartitionLog;
@@ -358,6 +359,58 @@ fn a_batch_outgrows_the_limit_before_it_keeps_a_deleted_value() {
     let kept = round(plan(&batches, Some(21)).with_batch_bytes_max(0), &batches, None).unwrap();
     assert!(kept[0].len() > batches[0].len());
     assert_eq!(decode(&read(&kept[0])), records[1..]);
+}
+
+/// Every batch that it compresses anew exceeds its limit.
+struct FullCompressor;
+
+impl StreamCodec for FullCompressor {
+    fn decompress<'a>(&'a self, compression: Compression, compressed: &'a [u8]) -> Decoder<'a> {
+        CODECS.decompress(compression, compressed)
+    }
+
+    fn compress(
+        &self,
+        _: Compression,
+        mut out: Vec<u8>,
+        fill: Fill<'_>,
+    ) -> Result<Vec<u8>, String> {
+        while fill(&mut out) {}
+        Err("the result is too large".into())
+    }
+
+    fn record_bytes_max(&self) -> usize {
+        0
+    }
+}
+
+#[test]
+fn a_deleted_value_in_a_batch_without_room_keeps_its_tombstone_and_the_checkpoint() {
+    let mut batches = vec![
+        single(0, "earlier", None),
+        batch(Compression::Gzip, &[record(1, "deleted", Some("old")), record(2, "kept", Some(""))]),
+        single(3, "deleted", None),
+        single(4, "other", Some("old")),
+        single(5, "other", Some("new")),
+    ];
+    let mut checkpoint = 0;
+    let mut run = |codec: &dyn StreamCodec| {
+        let plan = plan(&batches, Some(checkpoint)).without_delete_retention();
+        let (mut cleaner, mut kept) = (map(plan, &batches, Some(codec)).unwrap(), Vec::new());
+        for batch in &batches {
+            kept.extend(cleaner.clean(&read(batch), Some(codec)).unwrap().map(<[u8]>::to_vec));
+        }
+        _ = cleaner.finish_group().unwrap();
+        (batches, checkpoint) = (kept, cleaner.end_offset());
+        let offsets = batches.iter().flat_map(|it| decode(&read(it))).map(|it| it.offset);
+        (offsets.collect::<Vec<_>>(), checkpoint)
+    };
+    for _ in 0..2 {
+        let (result, warnings) = warnings(|| run(&FullCompressor));
+        assert_eq!(result, (vec![1, 2, 3, 5], 0));
+        assert!(matches!(&warnings[..], [it] if it.contains("offset=1")), "{warnings:?}");
+    }
+    assert_eq!(warnings(|| run(&CODECS)), ((vec![2, 5], ACTIVE), Vec::new()));
 }
 
 #[test]

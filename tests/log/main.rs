@@ -31,6 +31,8 @@ mod cleaner;
 #[path = "../support/record_codecs.rs"]
 mod codecs;
 mod compaction_model;
+#[path = "../support/events.rs"]
+mod events;
 mod formats;
 mod lookups;
 mod retention;

@@ -17,6 +17,8 @@ mod checkpoints;
 mod client;
 mod compaction;
 mod compaction_costs;
+#[cfg(feature = "codecs")]
+mod compaction_growth;
 mod compaction_upgrades;
 mod connections;
 mod coordinator_client;

@@ -37,10 +37,6 @@ pub enum CleanerError {
     /// or of its batch.
     #[error("offset {offset} is out of order")]
     OutOfOrder { offset: i64 },
-    /// The batch has a deleted key. Without its obsolete records it would exceed 2 GiB, or the
-    /// codec's limit. It is not damaged.
-    #[error("the batch at offset {offset} cannot be encoded without its obsolete records")]
-    TooLarge { offset: i64 },
     /// The batches that were passed are not those of the segments.
     #[error("the round has read {actual} bytes of batches instead of {expected}")]
     Incomplete { expected: u64, actual: u64 },

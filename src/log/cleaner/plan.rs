@@ -8,6 +8,7 @@ use super::CleanerError;
 use crate::log::config::LogConfig;
 use crate::log::segment::{LogOffsets, Segment, index_containing, total_bytes, with_ends};
 use crate::time::Timestamp;
+use crate::topic::TopicPartition;
 
 /// The default of `log.cleaner.dedupe.buffer.size`.
 const DEFAULT_MAP_BYTES: usize = 128 << 20;
@@ -20,6 +21,8 @@ const DEFAULT_MAP_BYTES: usize = 128 << 20;
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct CleaningPlan {
+    /// For the warnings, if the round has begun on a `PartitionLog`.
+    pub(crate) partition: Option<TopicPartition>,
     /// Whether the host has segments.
     pub(super) is_segmented: bool,
     /// The segments below `limit`.
@@ -38,6 +41,8 @@ pub struct CleaningPlan {
     pub(super) map_bytes_max: usize,
     pub(super) map_keys_max: usize,
     pub(super) batch_bytes_max: u64,
+    /// By how much the batches of a group may grow together, also to lose a deleted key.
+    pub(crate) growth_bytes_max: u64,
     has_delete_retention: bool,
     /// For a replicated log, the first offset that a replica may lack, and for how many milliseconds
     /// the tombstones and markers from there on outlast their delete horizons.
@@ -111,6 +116,7 @@ impl CleaningPlan {
         let first_dirty_offset = checkpoint.unwrap_or(offsets.start);
         let limit = offsets.last_stable.min(offsets.high_watermark);
         config.compact.then(|| Self {
+            partition: None,
             is_segmented: false,
             segments: Vec::new(),
             offsets,
@@ -125,14 +131,15 @@ impl CleaningPlan {
             map_bytes_max: DEFAULT_MAP_BYTES,
             map_keys_max: usize::MAX,
             batch_bytes_max: config.segment_bytes,
+            growth_bytes_max: u64::MAX,
             has_delete_retention: true,
             replica_hold: None,
         })
     }
 
     /// Limits the memory of the offset map: `log.cleaner.dedupe.buffer.size`, by default 128 MiB. A
-    /// key takes 44 bytes more than its length. The last key may exceed the limit, so a round
-    /// always advances.
+    /// key takes 44 bytes more than its length. The last key may exceed the limit, so the map
+    /// always takes one.
     pub const fn with_map_bytes_max(mut self, bytes: usize) -> Self {
         self.map_bytes_max = bytes;
         self

@@ -63,7 +63,7 @@ impl Backlog {
         self.due.remove(&partition);
     }
 
-    /// Keeps a partition from failing again at each check. `offset` is that of the batch at fault, if any.
+    /// Keeps a partition from failing or stalling again at each check. `offset` is that of the batch at fault, if any.
     pub(super) fn set_aside(
         &mut self,
         partition: TopicIdPartition,

@@ -60,7 +60,7 @@ impl Partition {
         self.log_with_current_hwm().dirty_ratio_if_due(self.replicas.timestamp())
     }
 
-    /// Runs a round of compaction if the log is due, and returns whether it was.
+    /// Runs a round of compaction if the log is due, and returns whether one has advanced.
     pub(crate) fn compact(&self) -> io::Result<bool> {
         let _compacting = lock(&self.compacting);
         self.replicas.cleaner.count(|| log::compact(&self.log, self.replicas.timestamp()))

@@ -23,7 +23,7 @@ use crate::storage::disk::{self, with_suffix};
 use crate::sync::lock;
 use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::log::{
-    BatchSummary, CleanedGroup, Cleaner, CleanerError, CleaningPlan, LogConfig, OffsetMap,
+    BatchSummary, CleanedGroup, Cleaner, CleaningPlan, LogConfig, OffsetMap,
 };
 use kafka_coordination::producer::RecordBatch;
 use kafka_coordination::{Timestamp, TopicPartition};
@@ -34,6 +34,9 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::{Duration, UNIX_EPOCH};
 use tracing::warn;
+
+/// The pause after a round that has not advanced. The log stays due, and each round reads all of it.
+const STALL_PAUSE_MS: i64 = 3_600_000;
 
 /// What a log knows of its cleaner.
 #[derive(Debug, Default)]
@@ -47,6 +50,8 @@ pub(super) struct CleanerState {
     /// Whether a round has kept a batch that needs more memory. The stored checkpoint then rises no
     /// more: after a restart with that memory, the tombstones of its values must be mapped again.
     has_unread_batch: bool,
+    /// When the last round began, if it has kept a deleted value and so has not advanced.
+    stalled_at: Option<Timestamp>,
     /// Whether there is a [`copy`], whose files have the names of the cleaner's.
     is_copying: bool,
 }
@@ -75,6 +80,8 @@ struct RoundInput {
 struct Round {
     input: RoundInput,
     cleaner: Cleaner,
+    /// Where its offset map begins.
+    first_dirty_offset: i64,
 }
 
 /// A segment whose `.cleaned` files are complete.
@@ -94,7 +101,7 @@ struct RewrittenGroup {
     commit: VecDeque<Operation>,
 }
 
-/// Runs one round if the log is dirty enough. Returns whether it did.
+/// Runs one round if the log is dirty enough. Returns whether a round has advanced.
 pub(crate) fn compact(log: &Mutex<Log>, now: Timestamp) -> io::Result<bool> {
     run(log, now, CompactionTrigger::Schedule)
 }
@@ -116,7 +123,7 @@ fn run(log: &Mutex<Log>, now: Timestamp, trigger: CompactionTrigger) -> io::Resu
     let round = Round::begin(log, now, trigger);
     match round.and_then(|it| it.map(|round| round.finish(log, Ok(None), now)).transpose()) {
         Err(error) if error.kind() == ErrorKind::Interrupted => Ok(false),
-        finished => finished.map(|it| it.is_some()),
+        finished => finished.map(|it| it == Some(true)),
     }
 }
 
@@ -219,14 +226,6 @@ impl RoundInput {
     }
 }
 
-/// The reader reports `InvalidData` as damage, at which an operator would truncate the segment.
-fn cleaner_error(error: CleanerError) -> io::Error {
-    match error {
-        CleanerError::TooLarge { .. } => io::Error::new(ErrorKind::Unsupported, error),
-        _ => invalid(error),
-    }
-}
-
 fn suffixed(folder: &LogFolder, base: i64, extension: &str, suffix: &str) -> PathBuf {
     with_suffix(&file_path(&folder.path, base, extension), suffix)
 }
@@ -237,10 +236,12 @@ impl Round {
         now: Timestamp,
         trigger: CompactionTrigger,
     ) -> io::Result<Option<Self>> {
-        let Some((input, map)) = lock(log).begin_round(now, trigger)? else { return Ok(None) };
+        let Some((input, map, first_dirty_offset)) = lock(log).begin_round(now, trigger)? else {
+            return Ok(None);
+        };
         let cleaner =
             input.map(log, map).inspect_err(|error| lock(log).end_round(Some(error), now))?;
-        Ok(Some(Self { input, cleaner }))
+        Ok(Some(Self { input, cleaner, first_dirty_offset }))
     }
 
     /// Rewrites and commits the next group that compaction changes.
@@ -262,10 +263,10 @@ impl Round {
         log: &Mutex<Log>,
         offsets: Range<i64>,
     ) -> io::Result<Option<RewrittenGroup>> {
-        let Self { input, cleaner } = self;
+        let Self { input, cleaner, .. } = self;
         let mut new = NewSegment::new(offsets.start, Timestamp::from_millis(0));
         input.read(log, offsets, |batch, codec| {
-            if let Some(kept) = cleaner.clean(batch, Some(codec)).map_err(cleaner_error)? {
+            if let Some(kept) = cleaner.clean(batch, Some(codec)).map_err(invalid)? {
                 new.index(&BatchSummary::read(kept).map_err(invalid)?, &input.config);
                 new.batches.extend_from_slice(kept);
             }
@@ -285,13 +286,14 @@ impl Round {
         Ok(Some(rewritten))
     }
 
-    /// Swaps in `first_group`, which is already rewritten, and then all remaining groups.
+    /// Swaps in `first_group`, which is already rewritten, and then all remaining groups. Returns
+    /// whether the checkpoint has risen.
     fn finish(
         mut self,
         log: &Mutex<Log>,
         first_group: io::Result<Option<RewrittenGroup>>,
         now: Timestamp,
-    ) -> io::Result<()> {
+    ) -> io::Result<bool> {
         let replaced = (|| {
             let mut first_group = first_group?.map(Ok);
             while let Some(next) = first_group.take().or_else(|| self.rewrite_next(log).transpose())
@@ -304,7 +306,9 @@ impl Round {
             Ok(())
         })();
         let mut log = lock(log);
+        let has_advanced = self.cleaner.end_offset() > self.first_dirty_offset;
         if replaced.is_ok() {
+            log.local.cleaner.stalled_at = (!has_advanced).then_some(now);
             let first_dirty = Some(self.cleaner.end_offset());
             log.local.cleaner.first_dirty_offset = first_dirty;
             log.local.cleaner.has_unread_batch |= self.cleaner.has_unread_batch();
@@ -315,7 +319,7 @@ impl Round {
             }
         }
         log.end_round(replaced.as_ref().err(), now);
-        replaced
+        replaced.map(|()| has_advanced)
     }
 }
 
@@ -336,7 +340,12 @@ impl Log {
 
     fn plan(&self, now: Timestamp) -> Option<CleaningPlan> {
         let (local, cleaner) = (&self.local, &self.local.cleaner);
-        if !self.may_compact() || cleaner.running_until.is_some() || cleaner.is_copying {
+        // A clock that has gone back ends the pause.
+        let is_paused = cleaner
+            .stalled_at
+            .is_some_and(|it| (0..STALL_PAUSE_MS).contains(&now.millis_since(it)));
+        if !self.may_compact() || cleaner.running_until.is_some() || cleaner.is_copying || is_paused
+        {
             return None;
         }
         let (segments, config) = (local.segments.list(), local.topic_config());
@@ -344,12 +353,13 @@ impl Log {
             .filter(|plan| plan.first_dirty_offset() < plan.first_uncleanable_offset())
     }
 
-    /// Plans a round and marks it as running, if the log is dirty enough.
+    /// Plans a round and marks it as running, if the log is dirty enough. Also returns its first dirty
+    /// offset.
     fn begin_round(
         &mut self,
         now: Timestamp,
         trigger: CompactionTrigger,
-    ) -> io::Result<Option<(RoundInput, OffsetMap)>> {
+    ) -> io::Result<Option<(RoundInput, OffsetMap, i64)>> {
         if self.may_compact() {
             // The round does not map the values below the log start offset, and may remove their
             // tombstones. So that offset must be in the checkpoint.
@@ -369,20 +379,19 @@ impl Log {
         if is_forced && !local.resources.is_replicated {
             plan = plan.without_delete_retention();
         }
+        let first_dirty_offset = plan.first_dirty_offset();
         let map = self.state.begin_cleaning(plan).map_err(io::Error::other)?;
         // Compaction frees space, so on a full disk it may use the disk reserve.
         let input = local.round_input(Priority::Cleanup);
         local.cleaner.running_until = Some(until);
-        Ok(Some((input, map)))
+        Ok(Some((input, map, first_dirty_offset)))
     }
 
     fn end_round(&mut self, error: Option<&io::Error>, now: Timestamp) {
         self.local.cleaner.running_until = None;
         // Deletes the segments that expired during the round. The next retention check retries.
         let _ = self.delete_below_start(now);
-        if let Some(error) =
-            error.filter(|it| matches!(it.kind(), ErrorKind::InvalidData | ErrorKind::Unsupported))
-        {
+        if let Some(error) = error.filter(|it| it.kind() == ErrorKind::InvalidData) {
             self.stop_compaction();
             let TopicPartition { topic, partition, .. } = self.state.partition();
             warn!(%topic, partition, %error, "the log is not compacted until a restart");

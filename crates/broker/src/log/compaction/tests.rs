@@ -15,7 +15,6 @@ use crate::storage::disk::injection::{self, Loss};
 use crate::sync::lock;
 use fixture::{Append, DELETE_RETENTION_MS, Fixture, KEY_COUNT, RETENTION_MS, Step, config, read};
 use kafka_coordination::broker::LogValidator;
-use kafka_coordination::log::CleanerError;
 use kafka_coordination::producer::{BatchHeader, Compression, RecordBatch, encode_records};
 use kafka_coordination::{Random as _, SeededRandom};
 use proptest::prelude::*;
@@ -379,15 +378,29 @@ fn a_batch_that_would_outgrow_the_codec_stays_whole() {
     assert_eq!(compact_thrice(&mut fixture), [(1, 400), (401, 1)]);
 }
 
-/// If the round went on, a later one would remove the tombstone and keep the value that it deletes.
 #[test]
-fn a_deleted_key_in_a_batch_that_would_outgrow_the_codec_fails_the_round_and_is_no_damage() {
+fn a_deleted_key_in_a_batch_that_would_outgrow_the_codec_keeps_its_tombstone_and_pauses_the_log() {
     let mut fixture = with_growing_batch(&[(&[0], None)]);
-    let update = encode_records(BatchHeader::new(fixture.time()), [(&[8][..], None)]).unwrap();
-    lock(&fixture.log).produce(&update, fixture.time()).unwrap();
-    let error = compact(&fixture.log, fixture.time()).unwrap_err();
-    assert_eq!(error.to_string(), CleanerError::TooLarge { offset: 1 }.to_string());
-    assert!(!compact(&fixture.log, fixture.time()).unwrap(), "the log is skipped after a failure");
+    for round in 0..3 {
+        for _ in 0..2 {
+            let header = BatchHeader::new(fixture.time());
+            let update = encode_records(header, [(&[8][..], None)]).unwrap();
+            lock(&fixture.log).produce(&update, fixture.time()).unwrap();
+        }
+        assert!(!compact(&fixture.log, fixture.time()).unwrap(), "the scheduler would go on");
+        let stored = lock(&fixture.log).bytes();
+        let batches: Vec<_> =
+            parse(&stored).map(|it| (it.header().base_offset, it.header().count)).collect();
+        // The last update is in the active segment, so it hides nothing yet.
+        assert_eq!(
+            batches,
+            [(0, 1), (1, 400), (401, 1), (402 + 2 * round, 1), (403 + 2 * round, 1)]
+        );
+        for (ms, is_due) in [(0, false), (3_599_999, false), (1, true)] {
+            fixture.now += ms;
+            assert_eq!(lock(&fixture.log).dirty_ratio_if_due(fixture.time()).is_some(), is_due);
+        }
+    }
     fixture.context.resources = Arc::default();
     fixture.step(Step::ShutDown);
     assert_eq!(compact_thrice(&mut fixture), [(0, 1), (1, 200)]);
