@@ -49,6 +49,11 @@ impl Store {
         for (name, bytes) in changes {
             store.put(String::from_utf8(name.into())?, Bytes::copy_from_slice(&bytes));
         }
+        // The first file has the checkpoint of the import, and a broker never deletes its last object. So
+        // this file was cut short, and a start would serve an empty broker in place of the lost one.
+        if store.objects.is_empty() {
+            return Err("`objects` is damaged: it has no object".into());
+        }
         keep_torn(directory, "objects", &rest)?;
         store.rewrite(directory)?;
         // This keeps 0.1.2 from serving the files that are out of date now.
@@ -332,11 +337,21 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_file_of_zeros_is_refused_and_kept() {
-        let path = new_directory("zeros");
-        fs::write(path.join("objects"), [0; 4_096]).unwrap();
-        assert!(Store::open(&path, SystemClock::new()).is_err());
-        assert_eq!(fs::read(path.join("objects")).unwrap(), [0; 4_096]);
+    fn a_file_without_objects_is_refused_and_kept() {
+        let path = new_directory("emptied");
+        for bytes in [&[0; 4_096], &[][..], &MAGIC[..3], &MAGIC[..9], MAGIC, MAGIC_OF_0_2] {
+            fs::write(path.join("objects"), bytes).unwrap();
+            assert!(Store::open(&path, SystemClock::new()).is_err(), "{} bytes", bytes.len());
+            assert_eq!(fs::read(path.join("objects")).unwrap(), bytes);
+        }
+        fs::remove_dir_all(path).unwrap();
+    }
+
+    #[test]
+    fn the_file_of_a_broker_that_has_served_no_client_opens_again() {
+        let path = new_directory("unused");
+        let [first, second] = [(); 2].map(|()| Store::open(&path, SystemClock::new()).unwrap());
+        assert_eq!(first.objects, second.objects);
         fs::remove_dir_all(path).unwrap();
     }
 }
