@@ -45,7 +45,7 @@ static READ_AHEAD_ROOM: AtomicUsize = AtomicUsize::new(256 << 20);
 const READ_AHEAD_PARTS: usize = 64;
 /// A connection passes on this many requests at once.
 const MAX_PIPELINED_REQUESTS: usize = 1_024;
-/// For the store's files, and for the sockets of connections that are being closed.
+/// Half are for the store's files, and half for sockets that the broker has not taken yet, or has closed.
 const SPARE_DESCRIPTORS: usize = 32;
 
 /// Unlike `eprintln!`, this does not panic at a closed pipe or a full disk.
@@ -72,10 +72,17 @@ impl Random for KeyedCounter {
     }
 }
 
-/// The socket of a connection, and the way to its thread.
-type Client = (Arc<TcpStream>, mpsc::Sender<Vec<Bytes>>);
+/// A connection's socket, which the listener counts until it is closed.
+struct Socket {
+    stream: TcpStream,
+    _count: Arc<()>,
+}
 
-/// What the other threads tell that of the broker. Each then waits for it, which bounds their number.
+/// The socket of a connection, and the way to its thread.
+type Client = (Arc<Socket>, mpsc::Sender<Vec<Bytes>>);
+
+/// What the other threads tell that of the broker. A connection's thread then waits for it, which bounds
+/// their number.
 enum Event {
     Connect(IpAddr, Client, mpsc::Sender<Result<ConnectionId, CallError>>),
     Receive(ConnectionId, Vec<Bytes>),
@@ -120,7 +127,7 @@ impl Host {
                 Output::Close { connection, .. } => {
                     self.clients
                         .remove(&connection)
-                        .map(|(socket, _)| socket.shutdown(Shutdown::Both));
+                        .map(|(socket, _)| socket.stream.shutdown(Shutdown::Both));
                 }
                 Output::Ready => {
                     let _ = writeln!(std::io::stdout(), "listening on {HOST}:{}", self.port);
@@ -183,36 +190,46 @@ fn run_watchdog() {
     }
 }
 
-fn run_listener(listener: &TcpListener, events: &mpsc::Sender<Event>) {
-    for socket in listener.incoming() {
-        let Ok(socket) = socket.map(Arc::new) else {
+/// It does not wait for the broker's thread, or each connection would wait for a sync of its own.
+fn run_listener(listener: &TcpListener, sockets_max: usize, events: &mpsc::Sender<Event>) {
+    let count = Arc::new(());
+    loop {
+        // A burst must not take the store's descriptors. The broker soon closes what exceeds its limit.
+        while Arc::strong_count(&count) > sockets_max {
+            thread::sleep(Duration::from_millis(1));
+        }
+        let Ok((stream, client)) = listener.accept() else {
             // The process may be out of descriptors until a client leaves.
             thread::sleep(Duration::from_millis(100));
             continue;
         };
-        if let Err(error) = accept(socket, events) {
+        if let Err(error) =
+            accept(Socket { stream, _count: Arc::clone(&count) }, client.ip(), events)
+        {
             log(format_args!("refused: {error}"));
         }
     }
 }
 
-/// Starts the thread of a new connection. One that the broker refuses is closed before the next is
-/// accepted, so that a burst of them does not take the store's descriptors.
-fn accept(socket: Arc<TcpStream>, events: &mpsc::Sender<Event>) -> Result<()> {
-    socket.set_nodelay(true)?;
+/// Starts the thread of a new connection, which waits until the broker has taken or refused it.
+fn accept(socket: Socket, address: IpAddr, events: &mpsc::Sender<Event>) -> Result<()> {
+    socket.stream.set_nodelay(true)?;
+    let (socket, own_events) = (Arc::new(socket), events.clone());
     let ((sender, responses), (reply, connected)) = (mpsc::channel(), mpsc::channel());
-    events.send(Event::Connect(socket.peer_addr()?.ip(), (Arc::clone(&socket), sender), reply))?;
-    let connection = connected.recv()??;
-    let own_events = events.clone();
-    let run = move || {
-        if let Err(error) = serve(connection, &socket, &own_events, &responses) {
-            log(format_args!("disconnected: {error}"));
+    let connect = Event::Connect(address, (Arc::clone(&socket), sender), reply);
+    thread::Builder::new().spawn(move || match connected.recv() {
+        Ok(Ok(connection)) => {
+            if let Err(error) = serve(connection, &socket.stream, &own_events, &responses) {
+                log(format_args!("disconnected: {error}"));
+            }
+            let _ = own_events.send(Event::Disconnect(connection));
         }
-        let _ = own_events.send(Event::Disconnect(connection));
-    };
-    let spawned = thread::Builder::new().spawn(run);
-    spawned.inspect_err(|_| drop(events.send(Event::Disconnect(connection))))?;
-    Ok(())
+        Ok(Err(error)) => log(format_args!("refused: {error}")),
+        // The broker has stopped.
+        Err(mpsc::RecvError) => {}
+    })?;
+    // Only this thread knows the order of the connections, by which the broker recognizes late requests.
+    Ok(events.send(connect)?)
 }
 
 /// Passes on all requests that have arrived, and writes their responses, until the connection ends.
@@ -333,13 +350,14 @@ fn main() -> Result<()> {
     config.default_partitions = 3;
     config.ignores_replication_factor = true;
     config.connections_max = fit_connections(&listener, config.connections_max);
+    let sockets_max = config.connections_max + SPARE_DESCRIPTORS / 2;
     // No initial rebalance delay, which suits development.
     config.groups = config.groups.with_initial_rebalance_delay_ms(0);
     let clock = SystemClock::new();
     let store = directory.map(|it| Store::open(it, clock)).transpose()?.unwrap_or_default();
     let mut host = Host::new(config, store, clock, port)?;
     let (sender, events) = mpsc::channel();
-    thread::spawn(move || run_listener(&listener, &sender));
+    thread::spawn(move || run_listener(&listener, sockets_max, &sender));
     loop {
         or_exit(host.poll());
         or_exit(host.wait(&events));
@@ -371,7 +389,7 @@ mod tests {
             let mut host = Host::new(BrokerConfig::new(HOST, 1), store, clock, 1).unwrap();
             let broker = Self { path, address, syncs: Arc::default() };
             let (syncs, (sender, events)) = (Arc::downgrade(&broker.syncs), mpsc::channel());
-            thread::spawn(move || run_listener(&listener, &sender));
+            thread::spawn(move || run_listener(&listener, 100, &sender));
             thread::spawn(move || {
                 while let Some(syncs) = syncs.upgrade() {
                     host.poll().unwrap();
@@ -477,6 +495,33 @@ mod tests {
         read_frames(&mut BufReader::new(&idle), &mut Vec::new(), &mut held[0]).unwrap();
         held.truncate(1);
         assert_eq!(room.load(Ordering::Relaxed), ROOM);
+    }
+
+    /// The test takes the place of a broker that is in a sync, and so does not reply.
+    #[test]
+    fn connections_are_accepted_during_a_sync_in_their_order_and_up_to_the_limit() {
+        const SOCKETS_MAX: usize = 50;
+        let (listener, (sender, events)) = (TcpListener::bind((HOST, 0)).unwrap(), mpsc::channel());
+        let connect = |_| TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let clients: Vec<_> = (0..=SOCKETS_MAX).map(connect).collect();
+        thread::spawn(move || run_listener(&listener, SOCKETS_MAX, &sender));
+        let accepted = |client: &TcpStream| {
+            let Ok(Event::Connect(_, own, reply)) = events.recv_timeout(Duration::from_secs(30))
+            else {
+                panic!("a connection is not accepted");
+            };
+            assert_eq!(own.0.stream.peer_addr().unwrap(), client.local_addr().unwrap());
+            (own, reply)
+        };
+        let mut waiting: Vec<_> = clients[..SOCKETS_MAX].iter().map(accepted).collect();
+        assert!(events.recv_timeout(Duration::from_millis(200)).is_err());
+
+        // A refusal closes its socket, which makes room for the next.
+        let (own, reply) = waiting.swap_remove(0);
+        drop(own);
+        reply.send(Err(CallError::TooManyConnections)).unwrap();
+        accepted(&clients[SOCKETS_MAX]);
+        assert_eq!((&clients[0]).read(&mut [0]).unwrap(), 0);
     }
 
     #[test]
