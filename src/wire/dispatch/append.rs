@@ -15,7 +15,7 @@ use crate::broker::{
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
 use crate::events::error;
-use crate::producer::{Append, Attempt};
+use crate::producer::{Append, Attempt, is_damaged};
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicPartition};
 #[cfg(feature = "cluster")]
@@ -139,7 +139,7 @@ impl AppendCall {
             None => validate(&self.records, self.version).map(DetachedBatch::new),
         };
         // Only the validator can tell: a host may respond with that code for reasons of its own.
-        if batch.as_ref().is_err_and(|error| error.code() == ErrorCode::CorruptMessage) {
+        if batch.as_ref().is_err_and(|error| is_damaged(&self.records, error)) {
             self.arrival.mark_damaged();
         }
         PreparedAppend {
