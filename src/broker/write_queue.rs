@@ -62,7 +62,7 @@ use crate::topic::TopicPartition;
 /// let records = encode_records(BatchHeader::new(now), [(&b"key"[..], None)])?;
 /// let mut connection = ProducerConnection::new();
 /// let mut request = connection.begin_request(12)?;
-/// let checked = request.check(TopicId::ZERO, Some("orders"), 0, records)?;
+/// let checked = request.check(TopicId::ZERO, Some("orders"), 0, records.clone())?;
 /// let mut client = checked.validate(&LogValidator::default(), now, &mut |_, _| None)?;
 /// let batch = ValidBatch::from(&client);
 /// let appended = log.append(&batch, client.attempt(), None, now, |batch| queue.push(batch))?;

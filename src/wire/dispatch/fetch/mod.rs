@@ -64,7 +64,7 @@ use sizes::Sizes;
 /// let records = encode_records(BatchHeader::new(time), [(&b"key"[..], None)])?;
 /// let mut connection = kafka_coordination::producer::ProducerConnection::new();
 /// let mut request = connection.begin_request(13)?;
-/// let checked = request.check(orders, Some("orders"), 0, records)?;
+/// let checked = request.check(orders, Some("orders"), 0, records.clone())?;
 /// let client = checked.validate(&LogValidator::default(), time, &mut |_, _| None)?;
 /// log.append(&(&client).into(), client.attempt(), None, time, |batch| {
 ///     stored.insert(batch.offsets().end - 1, Bytes::from(batch.parts().concat()));
