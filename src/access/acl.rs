@@ -101,11 +101,11 @@ pub struct Acl<'a> {
     /// | form | example |
     /// | --- | --- |
     /// | every address | `*` |
-    /// | an IPv4 address | `10.0.0.7` |
-    /// | an IPv6 address as Java writes it: eight groups in lower case, without leading zeros | `0:0:0:0:0:0:0:1`, but not `::1` |
+    /// | an IPv4 address, whose leading zeros are ignored | `10.0.0.7`, `010.0.0.7` |
+    /// | an IPv6 address in any notation, without brackets; a zone is ignored | `2001:db8::1`, `0:0:0:0:0:0:0:1`, `fe80::1%eth0` |
     /// | a range in CIDR notation | `10.0.0.0/8`, `2001:db8::/32` |
     ///
-    /// A client with an IPv4-mapped IPv6 address counts as an IPv4 client.
+    /// An IPv4-mapped IPv6 address counts as its IPv4 address, here and for a client.
     pub host: &'a str,
     /// The operation.
     pub operation: AclOperation,

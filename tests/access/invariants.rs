@@ -57,7 +57,7 @@ proptest! {
             let mut fresh = unloaded(false);
             fresh.update(model.acls.iter().rev().map(|(&id, &acl)| (id, Some(acl))));
             prop_assert_eq!(fresh.version(), authorizer.version());
-            let invalid_hosts = model.acls.values().filter(|acl| acl.host == "::1").count();
+            let invalid_hosts = model.acls.values().filter(|acl| acl.host == "localhost").count();
             let stats = authorizer.stats();
             prop_assert_eq!((stats.acls, stats.invalid_hosts), (model.acls.len(), invalid_hosts));
         }

@@ -40,9 +40,34 @@ fn a_range_matches_in_each_notation() {
 }
 
 #[test]
+fn an_address_is_allowed_and_denied_in_each_notation() {
+    for (host, same, other) in [
+        ("10.0.0.1", "10.0.0.1", "10.0.0.2"),
+        ("2001:db8:0:0:0:0:0:1", "2001:db8::1", "2001:db8::2"),
+        ("2001:db8::1", "2001:db8::1", "2001:db8::2"),
+        ("2001:0DB8::00001", "2001:db8::1", "2001:db8::"),
+        ("fe80::1%eth0", "fe80::1", "fe80::2"),
+        ("010.0.0.0001", "10.0.0.1", "8.0.0.1"),
+        ("::ffff:10.0.0.1", "10.0.0.1", "::10.0.0.1"),
+        ("::FFFF:010.0.0.1", "::ffff:10.0.0.1", "10.0.0.2"),
+    ] {
+        let allowed = |authorizer: Authorizer| {
+            [same, other].map(|address| {
+                let alice = authorizer.client("User:alice", address.parse().unwrap()).unwrap();
+                alice.allows(Operation::Read, Resource::Topic("orders"))
+            })
+        };
+        let deny = Acl { host, permission_type: PermissionType::DENY, ..ACL };
+        assert_eq!(allowed(loaded(false, [ACL, deny])), [false, true], "{host}");
+        assert_eq!(allowed(loaded(false, [Acl { host, ..ACL }])), [true, false], "{host}");
+    }
+}
+
+#[test]
 fn a_host_that_matches_no_client_is_reported_once() {
-    let hosts = ["", "::1", "+10.0.0.0/8", "10.0.0.0/008", "10.0.0.0.0/8", "::ffff:0:0/64"];
-    for host in hosts {
+    let addresses = ["", "localhost", "10.1", "10.0.0.256", "10.0.0.1%1", "[::1]", "::1%", "::1%é"];
+    let ranges = ["+10.0.0.0/8", "10.0.0.0/008", "10.0.0.0.0/8", "::ffff:0:0/64"];
+    for host in addresses.into_iter().chain(ranges) {
         let events = events(|| {
             let mut authorizer = loaded(false, [Acl { host, ..ACL }]);
             authorizer.update([(0, Some(Acl { host, ..ACL }))]);

@@ -28,13 +28,14 @@ pub(crate) const OPERATIONS: [Operation; 11] = [
 const ADDRESSES: [&str; 4] = ["10.0.0.1", "::ffff:10.0.0.1", "10.0.1.1", "::1"];
 
 /// Hosts, each with the addresses that it matches.
-const HOSTS: [(&str, &[&str]); 6] = [
+const HOSTS: [(&str, &[&str]); 7] = [
     ("*", &ADDRESSES),
     ("10.0.0.1", &["10.0.0.1", "::ffff:10.0.0.1"]),
     ("10.0.1.7/24", &["10.0.1.1"]),
     ("0:0:0:0:0:0:0:1", &["::1"]),
     ("::/0", &["::1"]),
-    ("::1", &[]),
+    ("::1", &["::1"]),
+    ("localhost", &[]),
 ];
 
 pub(crate) type Update = Vec<(u128, Option<Acl<'static>>)>;

@@ -1,6 +1,7 @@
 //! The decisions and the filters of Kafka's `StandardAuthorizer`.
 
 use crate::fields::{Fields, check_eq, integer};
+use crate::pins;
 use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::access::{
     Acl, AclFilter, AclOperation, Authorizer, AuthorizerConfig, Operation, PatternType,
@@ -21,6 +22,8 @@ const PATTERN_TYPES: &str = "ANY MATCH LITERAL PREFIXED";
 
 struct Replay<'a> {
     authorizer: Authorizer,
+    /// The same ACLs, but those whose host Kafka never matches have an empty one.
+    by_text: Authorizer,
     client: Option<(&'a str, IpAddr)>,
     outcome: Outcome,
 }
@@ -31,8 +34,9 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         .with_super_users(fields.string("super_users")?)
         .with_allow_everyone_if_no_acl_found(fields.boolean("allow_everyone")?);
     fields.check_all_read()?;
-    let authorizer = Authorizer::new(config).map_err(|error| error.to_string())?;
-    let mut replay = Replay { authorizer, client: None, outcome: Outcome::MatchesKafka };
+    let new = || Authorizer::new(config.clone()).map_err(|error| error.to_string());
+    let (authorizer, by_text) = (new()?, new()?);
+    let mut replay = Replay { authorizer, by_text, client: None, outcome: Outcome::MatchesKafka };
     for (number, step) in scenario.list("steps")?.iter().enumerate() {
         let result = Fields::of(step).and_then(|step| {
             replay.step(&step)?;
@@ -45,7 +49,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
 impl<'a> Replay<'a> {
     fn step(&mut self, step: &Fields<'a>) -> Result<(), String> {
-        let actual = match step.string("op")? {
+        let [actual, by_text] = match step.string("op")? {
             "update" => return self.update(step),
             "client" => {
                 let address = step.string("address")?.parse().map_err(|_| "not an address")?;
@@ -66,7 +70,8 @@ impl<'a> Replay<'a> {
             }
             "describe" => {
                 let acls = self.authorizer.acls(filter(step.list("filter")?)?);
-                acls.map(|(id, _)| id as u64).collect()
+                let ids: Value = acls.map(|(id, _)| id as u64).collect();
+                [ids.clone(), ids]
             }
             other => return Err(format!("unknown op {other}")),
         };
@@ -75,12 +80,18 @@ impl<'a> Replay<'a> {
             step.list("repairs")?;
             (expected, self.outcome) = (fixed, Outcome::Deviated);
         }
-        check_eq("result", expected, &actual)
+        if actual != by_text {
+            pins::report_deviation("host_in_another_notation");
+            pins::record_output("result", actual);
+        }
+        check_eq("result", expected, &by_text)
     }
 
-    fn decide(&self, decide: impl FnOnce(Permissions<'_>) -> Value) -> Result<Value, String> {
+    fn decide(&self, decide: impl Fn(Permissions<'_>) -> Value) -> Result<[Value; 2], String> {
         let (principal, address) = self.client.ok_or("no client")?;
-        Ok(self.authorizer.client(principal, address).map_or_else(|_| json!("NOT_READY"), decide))
+        Ok([&self.authorizer, &self.by_text].map(|authorizer| {
+            authorizer.client(principal, address).map_or_else(|_| json!("NOT_READY"), &decide)
+        }))
     }
 
     fn update(&mut self, step: &Fields<'_>) -> Result<(), String> {
@@ -93,8 +104,23 @@ impl<'a> Replay<'a> {
             changes.push((integer(id)?, Some(acl(fields)?)));
         }
         changes.sort_by_key(|(id, _)| *id);
-        self.authorizer.update(changes);
+        self.authorizer.update(changes.clone());
+        for acl in changes.iter_mut().filter_map(|(_, acl)| acl.as_mut()) {
+            if acl.host != "*" && !acl.host.contains('/') && !is_written_by_java(acl.host) {
+                acl.host = "";
+            }
+        }
+        self.by_text.update(changes);
         Ok(())
+    }
+}
+
+/// Whether this is the text of a client's address, with which Kafka compares a host.
+fn is_written_by_java(host: &str) -> bool {
+    match host.parse().map(|address: IpAddr| address.to_canonical()) {
+        Ok(IpAddr::V4(address)) => address.to_string() == host,
+        Ok(IpAddr::V6(address)) => address.segments().map(|it| format!("{it:x}")).join(":") == host,
+        Err(_) => false,
     }
 }
 
