@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use super::context::Visit;
 use super::read::{PartitionRead, Slot};
-use super::response::retention;
+use super::response::{ResponseSummary, retention};
 use super::state::SessionState;
 use super::table::{Entry, PartitionTable, as_u32};
 use crate::slab::existing;
@@ -199,7 +199,7 @@ impl DirtyList {
         table: &mut PartitionTable,
         reads: &mut [PartitionRead],
         mark_all_count: u64,
-    ) -> usize {
+    ) -> ResponseSummary {
         self.sync_mark_all(mark_all_count);
         match self.session_state {
             // The next fetch reads all partitions anyway.
@@ -209,9 +209,9 @@ impl DirtyList {
                 for entry in live_entries.filter(|entry| !entry.state().is_dirty()) {
                     entry.set_state(TrackingState::Dirty);
                 }
-                let unchanged_count = self.apply_reads_tracked(table, reads);
+                let summary = self.apply_reads_tracked(table, reads);
                 self.rebuild_after_full_visit(table);
-                unchanged_count
+                summary
             }
             TrackingState::Clean | TrackingState::CleanInList => {
                 self.apply_reads_tracked(table, reads)
@@ -223,7 +223,7 @@ impl DirtyList {
         &mut self,
         table: &mut PartitionTable,
         reads: &mut [PartitionRead],
-    ) -> usize {
+    ) -> ResponseSummary {
         table.apply_reads(reads, |entry, read| {
             if !entry.is_live() {
                 return;

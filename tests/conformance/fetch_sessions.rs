@@ -36,8 +36,8 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             }
             result.map_err(|error| format!("{error}\n  with changes tracked: {tracking:?}"))?;
             if tracking == ChangeTracking::On {
-                if replay.has_removed_abandoned {
-                    pins::report_divergence("abandoned session");
+                if let Some(rule) = replay.divergence {
+                    pins::report_divergence(rule);
                 }
                 return Ok(replay.outcome);
             }
@@ -65,13 +65,13 @@ struct Replay<'a> {
     session_id_range: i32,
     /// The id of each session so far, by its label in the scenario.
     session_ids_by_label: BTreeMap<String, i32>,
-    contexts: BTreeMap<String, FetchContext>,
+    contexts: BTreeMap<String, (FetchContext, FetcherKind)>,
     /// The expected cache: counts of sessions, partitions and evictions, and the live sessions.
     totals: (u64, u64, u64),
     live_sessions: BTreeMap<String, ExpectedSession>,
     eviction_ms: i64,
-    /// Whether the crate has removed sessions that Kafka keeps. The comparison ends there.
-    has_removed_abandoned: bool,
+    /// The rule by which the crate has other sessions than Kafka. The comparison ends there.
+    divergence: Option<&'static str>,
     outcome: Outcome,
 }
 
@@ -101,7 +101,7 @@ impl<'a> Replay<'a> {
             totals: (0, 0, 0),
             live_sessions: BTreeMap::new(),
             eviction_ms,
-            has_removed_abandoned: false,
+            divergence: None,
             outcome: Outcome::MatchesKafka,
         })
     }
@@ -131,16 +131,20 @@ impl<'a> Replay<'a> {
     }
 
     fn step(&mut self, op: &str, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
-        if !self.has_removed_abandoned {
+        if self.divergence.is_none() {
             let abandoned = self.abandoned_sessions(op, step, expect)?;
             if abandoned.is_empty() {
-                return self.compare_step(op, step, expect);
+                self.compare_step(op, step, expect)?;
+                if self.divergence.is_none() {
+                    return Ok(());
+                }
+            } else {
+                self.divergence = Some("abandoned session");
+                drop(self.begin(step, expect, Monotonic::from_millis(step.integer("now")?))?);
+                let kept = self.cache.export().sessions.into_iter().map(|it| it.id);
+                let kept: Vec<_> = kept.filter(|id| abandoned.contains(id)).collect();
+                check_eq("abandoned sessions that are kept", &Vec::new(), &kept)?;
             }
-            self.has_removed_abandoned = true;
-            drop(self.begin(step, expect, Monotonic::from_millis(step.integer("now")?))?);
-            let kept = self.cache.export().sessions.into_iter().map(|it| it.id);
-            let kept: Vec<_> = kept.filter(|id| abandoned.contains(id)).collect();
-            check_eq("abandoned sessions that are kept", &Vec::new(), &kept)?;
         }
         step.entries().for_each(drop);
         expect.entries().for_each(drop);
@@ -180,10 +184,13 @@ impl<'a> Replay<'a> {
             }
             _ => return Err(String::from("unknown op")),
         }
+        if self.divergence.is_some() {
+            return Ok(());
+        }
         self.compare_state(expect.value("state")?)
     }
 
-    fn take_context(&mut self, step: &Fields<'_>) -> Result<FetchContext, String> {
+    fn take_context(&mut self, step: &Fields<'_>) -> Result<(FetchContext, FetcherKind), String> {
         let label = step.string("context")?;
         self.contexts.remove(label).ok_or_else(|| format!("no context {label}"))
     }
@@ -200,7 +207,7 @@ impl<'a> Replay<'a> {
         step: &Fields<'_>,
         expect: &Fields<'_>,
         now: Monotonic,
-    ) -> Result<FetchContext, String> {
+    ) -> Result<(FetchContext, FetcherKind), String> {
         let version = step.integer("version")?;
         let requested = step.list("partitions")?.iter().map(|tuple| {
             let tuple = columns::<8>(tuple)?;
@@ -274,7 +281,7 @@ impl<'a> Replay<'a> {
         });
         check_eq("enumerated", &expected, &to_read.collect())?;
         check_eq("partition count", &expected.len(), &context.partition_count())?;
-        Ok(context)
+        Ok((context, request.fetcher))
     }
 
     fn partition_id(&self, tuple: &[Value]) -> Result<PartitionId, String> {
@@ -286,7 +293,7 @@ impl<'a> Replay<'a> {
 
     fn finish(
         &mut self,
-        context: FetchContext,
+        (context, fetcher): (FetchContext, FetcherKind),
         step: &Fields<'_>,
         expect: &Fields<'_>,
         now: Monotonic,
@@ -310,6 +317,7 @@ impl<'a> Replay<'a> {
         }
         let size = self.cache.response_size(&context, &reads);
         check_eq("response size", &expect.integer::<i64>("response_size")?.cast_unsigned(), &size)?;
+        let kind = context.kind();
         let result = match step.integer("throttle_time_ms")? {
             0 => self.cache.finish(context, &mut reads, &mut self.random, now),
             throttle => self.cache.throttle(context, throttle),
@@ -318,7 +326,12 @@ impl<'a> Replay<'a> {
         check_eq("response error", &response.string("error")?, &result.error.name())?;
         let throttle: i32 = response.integer("throttle_time_ms")?;
         check_eq("throttle time", &throttle, &result.throttle_time_ms)?;
+        if throttle == 0 && result.error == ErrorCode::None {
+            let evicts = expect.value("state")?["evictions"].as_u64() > Some(self.totals.2);
+            self.divergence = sessionless_rule(kind, fetcher, &reads, evicts);
+        }
         let session = match response.value("session")? {
+            _ if self.divergence.is_some() => 0,
             Value::String(label) => {
                 *self.session_ids_by_label.entry(label.clone()).or_insert(result.session_id)
             }
@@ -424,6 +437,30 @@ impl<'a> Replay<'a> {
                 .insert(label.to_owned(), ExpectedSession { epoch, last_used_ms, partitions });
         }
         Ok(())
+    }
+}
+
+/// The rule by which a response has no session. `evicts` is whether Kafka evicts one for it.
+fn sessionless_rule(
+    kind: ContextKind,
+    fetcher: FetcherKind,
+    reads: &[PartitionRead],
+    evicts: bool,
+) -> Option<&'static str> {
+    let has = |error| reads.iter().any(|read| read.error() == error);
+    match kind {
+        ContextKind::Full | ContextKind::Incremental
+            if has(ErrorCode::TopicAuthorizationFailed) =>
+        {
+            Some("denied partition")
+        }
+        ContextKind::Full if reads.is_empty() => Some("no partitions"),
+        ContextKind::Full
+            if evicts && fetcher == FetcherKind::Consumer && !has(ErrorCode::None) =>
+        {
+            Some("eviction without a readable partition")
+        }
+        _ => None,
     }
 }
 

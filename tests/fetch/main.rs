@@ -78,5 +78,6 @@ mod serde_check;
 mod shards;
 mod sizes;
 mod state;
+mod unreadable;
 mod unresolved;
 mod without_names;

@@ -176,16 +176,17 @@ fn the_host_gets_the_evicted_session_and_the_reason() {
     let first = broker.open_session(&fetch(0, 0).principal(7).with_partition(FOO, 0));
     let mut open_session = |now: i64, request| {
         let context = broker.at_time(now).begin(&request);
-        let mut reads = Vec::new();
+        let mut reads: Vec<_> =
+            broker.read(&context, |_| at_hwm(10)).into_iter().map(|it| it.1).collect();
         let now = Monotonic::from_millis(now);
         let (cache, random) = (&mut broker.cache, &mut broker.random);
         cache.finish(context, &mut reads, random, now)
     };
-    let response = open_session(1001, fetch(0, 0).principal(8));
+    let response = open_session(1001, fetch(0, 0).principal(8).with_partition(FOO, 0));
     let evicted = response.evicted.expect("the cache has only one slot");
     assert_eq!((evicted.session_id, evicted.principal), (first, 7));
     assert_eq!(evicted.reason, EvictionReason::Stale);
-    let response = open_session(1002, fetch(0, 0).follower());
+    let response = open_session(1002, fetch(0, 0).follower().with_partition(FOO, 0));
     let evicted = response.evicted.expect("a follower evicts a consumer's session");
     assert_eq!(evicted.principal, 8);
     assert_eq!(evicted.reason, EvictionReason::Unprivileged);

@@ -293,6 +293,7 @@ fn read_result() -> impl Strategy<Value = ReadResult> {
         ErrorCode::NotLeaderOrFollower,
         ErrorCode::UnknownTopicId,
         ErrorCode::UnknownServerError,
+        ErrorCode::TopicAuthorizationFailed,
     ]);
     let records = select(&[0, 0, 0, 0, 0, 0, 1, 2, 126, 127]);
     let high_watermark = select(&[-1, 0, 1, 1, 1, 1, i64::MIN, i64::MAX]);

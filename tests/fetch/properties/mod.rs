@@ -11,7 +11,7 @@
 //! - **FS-4** Every live id is in its shard's range, is found, and is unique and positive.
 //! - **FS-5** A consumer's session never evicts a follower's session that is not stale.
 //! - **FS-6** Creating a session removes at most one other; a rejected creation removes at most a
-//!   stale one, which counts against a limit.
+//!   stale one, which counts against a limit. A denied partition removes only its own session.
 //! - **FS-7** The eviction count is the number of sessions that were evicted for a new one, or were
 //!   idle for over an hour. Closing a session is not an eviction.
 //! - **FS-8** No session is empty after it has accepted a request; epochs are 1 to 2147483647.

@@ -34,13 +34,18 @@ fn a_removed_acl_takes_effect_for_an_idle_partition_of_an_open_session() {
         for mut host in hosts() {
             let mut session = host.open_session(version, &[from(SECRET, 0, 0), from(ORDERS, 1, 0)]);
             host.denied = vec!["secret"];
-            for _ in 0..2 {
-                let it = only(&host.serve(version, session.next()));
-                assert_eq!((it.partition_index, it.error_code), (0, 29));
-            }
+            let response = host.serve(version, session.next());
+            let it = only(&response);
+            assert_eq!((it.partition_index, it.error_code, response.session_id), (0, 29, 0));
+            assert_eq!(host.serve(version, session.next()).error_code, 70, "the session has ended");
+
+            let full =
+                request(version, &[from(SECRET, 0, 0), from(ORDERS, 1, 0)]).with_session_epoch(0);
+            let response = host.serve(version, full.clone());
+            assert_eq!((errors(&response), response.session_id), (vec![0, 29], 0));
             host.denied.clear();
-            let it = only(&host.serve(version, session.next()));
-            assert_eq!((it.partition_index, it.error_code, it.high_watermark), (0, 0, 0));
+            let response = host.serve(version, full);
+            assert!(errors(&response) == [0, 0] && response.session_id != 0);
         }
     }
 }
