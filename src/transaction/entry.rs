@@ -151,7 +151,8 @@ pub struct TransactionValues {
     pub next_producer_id: i64,
     /// The producer epoch; -1 until the first record of the transactional id is written.
     pub producer_epoch: i16,
-    /// The previous producer epoch, by which a retried request is recognized. It is not in the log.
+    /// The previous producer epoch, by which a retried request is recognized. Only the records of
+    /// Kafka 4.5 and later have it.
     pub last_producer_epoch: i16,
     /// The transaction timeout, in milliseconds. 2147483647 means no timeout, for two-phase commit.
     pub timeout_ms: i32,

@@ -147,3 +147,57 @@ fn a_failed_first_write_leaves_no_transactional_id() {
     host.init_producer_id("a", None);
     assert_eq!(host.coordinator.describe("a").unwrap().values.producer(), producer);
 }
+
+#[test]
+fn a_retried_epoch_bump_is_recognized_after_a_load_if_the_record_has_the_previous_epoch() {
+    let [older, producer, bumped] = [6, 7, 8].map(|epoch| ProducerKey::new(500, epoch));
+    let mut host = Host::with_producer("a", bumped);
+    // Replaces the empty list of tagged fields by one with the tag 4, as Kafka 4.5 writes it.
+    let value = host.log[0].1.as_mut().unwrap();
+    assert_eq!(value.pop(), Some(0));
+    value.extend([1, 4, 2, 0, 7]);
+    host.reload();
+    assert_eq!(host.init_producer_id("a", Some(older)), FENCED);
+    assert_eq!(host.init_producer_id("a", Some(producer)), Some(Ok(Some(bumped))));
+}
+
+#[test]
+fn a_commit_without_partitions_is_decided_by_the_log() {
+    let producer = |epoch| ProducerKey::new(500, epoch);
+    let histories: [fn(&mut Host, ProducerKey); 3] = [
+        |host, it| _ = host.init_producer_id("a", Some(it)),
+        |host, it| {
+            host.add_partitions("a", it, &[0]);
+            host.commit("a", it);
+        },
+        |host, it| {
+            host.add_partitions("a", it, &[0]);
+            host.advance(i64::from(TIMEOUT_MS) + 1);
+        },
+    ];
+    for history in histories {
+        let mut host = Host::with_producer("a", producer(7));
+        history(&mut host, producer(7));
+        host.report_markers(MARKER_WRITTEN);
+        // A deposed coordinator has missed the partitions that its successor has added.
+        host.append_error = Some(ErrorCode::NotLeaderOrFollower);
+        assert_eq!(host.commit("a", producer(8)), Some(Err(ErrorCode::NotCoordinator)));
+
+        host.append_error = None;
+        for _ in 0..2 {
+            assert_eq!(host.commit("a", producer(8)), Some(Ok(Some(producer(9)))));
+            assert_eq!(
+                (host.state("a"), host.markers.len()),
+                (TransactionState::CompleteCommit, 0)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_commit_without_partitions_is_refused_below_transaction_version_2() {
+    let producer = ProducerKey::new(500, 7);
+    let mut host = Host::with_producer("a", producer);
+    host.version = TransactionVersion::V0;
+    assert_eq!(host.commit("a", producer), Some(Err(ErrorCode::InvalidTxnState)));
+}

@@ -536,8 +536,10 @@ fn state_transitions_are_valid_in_kafka() {
                 let is_legal = match entry.as_ref().map(|entry| entry.values.state) {
                     None | Some(Empty) => has_no_transaction,
                     Some(Ongoing) => has_no_transaction || current == Ongoing,
-                    Some(PrepareCommit) => current == Ongoing,
-                    Some(PrepareAbort) => current == Ongoing || (has_no_transaction && bumps_epoch),
+                    // Kafka allows the commit without a transaction since KAFKA-21181.
+                    Some(PrepareCommit | PrepareAbort) => {
+                        current == Ongoing || (has_no_transaction && bumps_epoch)
+                    }
                     Some(CompleteCommit) => current == PrepareCommit,
                     Some(CompleteAbort) => current == PrepareAbort,
                     Some(_) => false,

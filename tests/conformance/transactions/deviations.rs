@@ -48,12 +48,31 @@ impl Replay {
                     entry.and_then(|entry| init_producer_id_deviation(&entry.values, expected))
                 );
             }
+            "end_txn" if self.is_commit_without_partitions(id, step)? => {
+                return Ok(Some("a commit without partitions is written"));
+            }
             "list" | "expire_transactional_ids" => {
                 self.entries.values().any(has_failed_first_write)
             }
             _ => self.entries.get(id).is_some_and(has_failed_first_write),
         };
         Ok(sees_failed_first_write.then_some(FAILED_FIRST_WRITE))
+    }
+
+    /// Whether this `EndTxn` of transaction version 2 commits, with the current epoch, while no
+    /// transaction is open.
+    fn is_commit_without_partitions(
+        &mut self,
+        id: &str,
+        step: &Fields<'_>,
+    ) -> Result<bool, String> {
+        let producer =
+            ProducerKey::new(step.integer("producer_id")?, step.integer("producer_epoch")?);
+        let entry = self.coordinators.find(id).ok().and_then(|it| it.describe(id).ok());
+        Ok(step.boolean("commit")?
+            && step.integer::<u8>("client_version")? == 2
+            && entry
+                .is_some_and(|it| it.values.producer() == producer && it.values.state.may_expire()))
     }
 
     /// Returns the producer id that Kafka has kept for the transactional id of this
