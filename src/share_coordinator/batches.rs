@@ -6,9 +6,14 @@ use crate::share_state::StateBatch;
 
 /// Whether a batch may be stored.
 ///
-/// Deviation: Kafka stores a batch that ends before it begins, and then fails later writes.
+/// Deviation: Kafka stores a batch that ends before it begins, and then fails later writes. It also
+/// stores negative offsets and counts, and unknown states, with which no leader can load the state.
 pub(super) const fn is_valid(batch: &StateBatch) -> bool {
-    batch.first_offset <= batch.last_offset && batch.last_offset < i64::MAX
+    0 <= batch.first_offset
+        && batch.first_offset <= batch.last_offset
+        && batch.last_offset < i64::MAX
+        && batch.delivery_count >= 0
+        && matches!(batch.delivery_state, 0..=4)
 }
 
 /// Combines valid batches that are in any order and may overlap, as [`merge`] does. O(n) if they are

@@ -254,7 +254,7 @@ impl ShareLedger {
         }
     }
 
-    /// A share coordinator gets an `InitializeShareGroupState`. It erases the state, unless its
+    /// A share coordinator gets an `InitializeShareGroupState`. It may erase the state, unless its
     /// state epoch is fenced.
     pub(crate) fn initializing(&mut self, id: TopicIdPartition, state_epoch: i32, at: Moment) {
         if self.state_epochs.get(&id).is_some_and(|it| state_epoch < *it) {

@@ -34,6 +34,8 @@ struct Replay {
     calls: BTreeMap<i64, Call>,
     overrides: BTreeMap<String, GroupSettings>,
     timers: BTreeMap<String, i64>,
+    /// The group and the state epoch of each reset of offsets whose call is not emitted yet.
+    resets: Vec<(String, i32)>,
 }
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -48,6 +50,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         calls: BTreeMap::new(),
         overrides: BTreeMap::new(),
         timers: BTreeMap::new(),
+        resets: Vec::new(),
     };
     let steps = scenario.list("steps")?;
     for (index, step) in steps.iter().enumerate() {
@@ -133,6 +136,9 @@ impl Replay {
         let first_record = self.host.records.len();
         let mut responses = Vec::from_iter(self.operate(operation, request, step)?);
         self.host.run(|_, _| {});
+        if operation == "alter_offsets" {
+            self.undo_epoch_bump(step.string("group_id")?, first_record);
+        }
         let deferred = std::mem::take(&mut self.host.responses);
         responses.extend(deferred.into_iter().map(|(to, it)| self.response(to, it)));
         responses.sort_by_key(|it| it["to"].as_u64());
@@ -149,6 +155,20 @@ impl Replay {
         self.check_calls(list(&expect["calls"]))?;
         self.check_timers(&expect["timers"])?;
         step.check_all_read()
+    }
+
+    /// Takes back the group epoch that a reset of offsets has in the crate and not in Kafka, so that
+    /// the comparison goes on. An epoch that was not bumped by exactly 1 then differs from Kafka's.
+    fn undo_epoch_bump(&mut self, group_id: &str, first_record: usize) {
+        const GROUP_EPOCH_KEY: [u8; 2] = [0, 11];
+        let Some((key, Some(value))) = self.host.records.get(first_record) else { return };
+        if key.starts_with(&GROUP_EPOCH_KEY) {
+            pins::report_deviation("alter_keeps_epoch");
+            let epoch = i32::from_be_bytes(*value[2..].first_chunk().expect("an epoch"));
+            self.host.records.remove(first_record);
+            self.host.shard.coordinator().inspect().set_share_group_epoch(group_id, epoch - 1);
+            self.resets.push((group_id.into(), epoch));
+        }
     }
 
     /// Runs an operation. Returns the response if it is a query.
@@ -268,6 +288,7 @@ impl Replay {
             self.host.shard.coordinator().configure(group_id, *settings);
         }
         self.calls.clear();
+        self.resets.clear();
         Ok(())
     }
 
@@ -364,6 +385,14 @@ impl Replay {
         let lookups = self.host.lookups.drain(..).map(|(id, it)| Call::EndOffsets(id, it));
         let calls = self.host.calls.drain(..).map(Call::State).chain(lookups);
         let mut calls: Vec<_> = calls.map(|call| (call.to_json(), call)).collect();
+        for (call, _) in &mut calls {
+            let is_reset =
+                |it: &mut (String, i32)| call["group_id"] == it.0 && call["state_epoch"] == it.1;
+            let reset = self.resets.extract_if(.., is_reset).next();
+            if let Some((_, epoch)) = reset {
+                call["state_epoch"] = json!(epoch - 1);
+            }
+        }
         let unmatched = |calls: &[(Value, Call)]| calls.iter().map(|it| it.0.clone()).collect();
         if pins::has_diverged() {
             pins::record_output("calls", Value::Array(unmatched(&calls)));

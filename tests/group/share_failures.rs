@@ -87,6 +87,30 @@ impl Coordinators {
     }
 }
 
+/// Kafka 4.5 ignores an initialization that has the stored state epoch, and reports success.
+#[test]
+fn each_reset_of_offsets_has_a_higher_state_epoch_also_after_a_load() {
+    let (mut group, mut last_epoch) = (Coordinators::new(), 0);
+    for offset in [100, 50, 70] {
+        group.alter(&[(0, offset), (1, offset)]);
+        let epoch = group.host.calls[0].request().partitions[0].1.state_epoch;
+        assert!(epoch > last_epoch, "{epoch} for the offset {offset}");
+        last_epoch = epoch;
+        group.complete(&[]);
+        assert_eq!(
+            (group.errors(), group.start_offsets()),
+            (vec![ErrorCode::None; 2], [offset; 2])
+        );
+        if offset == 50 {
+            group.host.reload(group.host.records.clone());
+            group.host.run(|_, _| {});
+        }
+    }
+    assert_eq!(group.join("m", &["a"]), 2);
+    group.complete(&[]);
+    assert_eq!(group.start_offsets(), [70; 2]);
+}
+
 #[test]
 fn no_offset_is_reported_as_altered_that_a_heartbeat_resets() {
     let mut group = Coordinators::new();

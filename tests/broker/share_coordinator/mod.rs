@@ -182,8 +182,10 @@ fn bad_share_state_records_are_skipped() {
 #[test]
 fn compaction_or_retention_of_share_state_is_logged() {
     let mut host = host(|_| {});
-    for operation in [Initialize, Initialize, Write, Write] {
-        call(&mut host, &request(operation, [0], [1]));
+    for (operation, state_epoch) in [(Initialize, 0), (Initialize, 1), (Write, 1), (Write, 1)] {
+        let mut request = request(operation, [0], [1]);
+        request.partitions[0].1.state_epoch = state_epoch;
+        call(&mut host, &request);
     }
     let mut raise_start = |offset| {
         errors(|| {
@@ -284,4 +286,56 @@ fn a_share_state_request_is_authorized_and_split_by_shard() {
     for (key, versions) in SHARE_APIS.into_iter().filter(|it| (83..=87).contains(&(it.0 as i16))) {
         assert_eq!(kafka_coordination::wire::request_versions(key as i16), Some(versions));
     }
+}
+
+#[test]
+fn a_late_copy_of_the_first_initialization_changes_nothing_and_a_reset_does() {
+    let mut host = host(|_| {});
+    let mut start_offset_after = |operation, state_epoch, start_offset| {
+        let mut change = request(operation, [0], []);
+        let state = &mut change.partitions[0].1;
+        (state.state_epoch, state.start_offset) = (state_epoch, start_offset);
+        assert_eq!(call(&mut host, &change), [0]);
+        host.handle(RequestId(0), &request(ShareStateOperation::ReadSummary, [0], []));
+        host.responses.remove(0).1.partitions.remove(0).1.unwrap().start_offset
+    };
+    assert_eq!(start_offset_after(Initialize, 1, -1), -1);
+    assert_eq!(start_offset_after(Write, 1, 500), 500);
+    assert_eq!(start_offset_after(Initialize, 1, -1), 500);
+    // The group coordinator of Kafka 4.4 resets offsets without a new epoch.
+    assert_eq!(start_offset_after(Initialize, 1, 50), 50);
+    assert_eq!(start_offset_after(Initialize, 2, -1), -1);
+}
+
+#[test]
+fn a_state_batch_needs_offsets_and_a_count_from_zero_on_and_a_known_state() {
+    let mut host = host(|_| {});
+    call(&mut host, &request(Initialize, [0], []));
+    let invalid = ErrorCode::InvalidRequest.code();
+    for (first_offset, delivery_count, delivery_state, expected) in [
+        (0, 0, 0, 0),
+        (0, 1, 4, 0),
+        (-1, 1, 2, invalid),
+        (0, -1, 2, invalid),
+        (0, 1, -1, invalid),
+        (0, 1, 5, invalid),
+    ] {
+        let batch = StateBatch { first_offset, last_offset: 3, delivery_state, delivery_count };
+        let mut write = request(Write, [0], []);
+        write.partitions[0].1.batches.push(batch);
+        assert_eq!(call(&mut host, &write), [expected], "{batch:?}");
+    }
+}
+
+#[test]
+fn an_update_after_the_last_cold_snapshot_gets_another_one() {
+    let mut host = host(|_| {});
+    call(&mut host, &request(Initialize, [0], []));
+    let idle = |host: &mut ShareHost| {
+        (0..10).for_each(|_| host.time_out());
+        (host.records.len(), host.redundant_offset())
+    };
+    assert_eq!([idle(&mut host), idle(&mut host)], [(2, 1); 2]);
+    assert_eq!(call(&mut host, &request(Write, [0], [5])), [0]);
+    assert_eq!([idle(&mut host), idle(&mut host)], [(4, 3); 2]);
 }

@@ -110,6 +110,7 @@ fn apply(
         return Err(ErrorCode::FencedStateEpoch);
     }
     match (operation, model.get_mut(&index)) {
+        (Initialize, Some(it)) if (new.state_epoch, new.start_offset) == (it.state_epoch, -1) => {}
         (Initialize, stored) => {
             let highest_leader_epoch = stored.map_or(0, |it| it.highest_leader_epoch);
             let ShareState { state_epoch, start_offset, .. } = *new;
