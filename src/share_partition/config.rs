@@ -51,8 +51,8 @@ pub struct SharePartitionConfig {
     pub renew_acknowledge: bool,
     /// `errors.deadletterqueue.topic.name`, unless it is empty. It needs `share.version` 2.
     pub dead_letter_topic: Option<TopicName>,
-    /// `errors.deadletterqueue.copy.record.enable`: whether a dead letter has the key and the value
-    /// of its record. By default it only names the record.
+    /// `errors.deadletterqueue.copy.record.enable`: whether a dead letter has the key, the value and
+    /// the headers of its record. By default it only names the record.
     pub dead_letter_copy_record: bool,
 }
 

@@ -26,7 +26,7 @@ pub(super) struct SessionKey {
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) key: SessionKey,
-    connection: u64,
+    pub(super) connection: u64,
     pub(super) next_epoch: i32,
     /// The last request that has raised the epoch.
     pub(super) last_request: Ticket,

@@ -4,11 +4,14 @@ use super::{
     REJECT, a, acquired, errors, fetch, fill, leader, leader_with, send, serve, settle, with_ack,
 };
 use crate::events::events;
-use crate::share_leader::{Leader, TIME, topic_id};
+use crate::share_leader::{Leader, TIME, batch, topic_id};
+use bytes::{Bytes, BytesMut};
 use kafka_coordination::wire::dispatch::ShareManagerConfig;
 use kafka_coordination::{ErrorCode, TopicIdPartition};
 use kafka_protocol::messages::{GroupId, ShareFetchRequest};
-use kafka_protocol::records::{Record, RecordBatchDecoder};
+use kafka_protocol::records::{
+    Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions,
+};
 
 const ARCHIVING: i8 = 3;
 const ARCHIVED: i8 = 4;
@@ -72,6 +75,39 @@ fn a_dead_letter_names_its_record() {
     ];
     assert_eq!(headers.collect::<Vec<_>>(), expected.map(|it| format!("__dlq.errors.{it}")));
     assert_eq!(written(leader), [ARCHIVED]);
+}
+
+#[test]
+fn a_copied_record_keeps_its_headers_apart_from_those_of_an_earlier_dead_letter() {
+    let own = ["topic", "partition", "offset", "group", "delivery.count", "message"];
+    let own = own.map(|it| format!("__dlq.errors.{it}"));
+    for (copies, trace_size, is_kept) in [(true, 9, true), (false, 9, false), (true, 2_000, false)]
+    {
+        let leader = &mut with_queue("dlq.a");
+        (leader.env.config.dead_letter_copy_record, leader.env.max_message_bytes) = (copies, 1_500);
+        let mut plain = batch(leader.next_header(a(2)), 2, 10);
+        let mut records = RecordBatchDecoder::decode(&mut plain).unwrap().records;
+        let trace = Some(Bytes::from(vec![1; trace_size]));
+        let headers =
+            [("trace", trace), ("__dlq.errors.topic", Some("old".into())), ("null", None)];
+        records[1].headers.extend(headers.clone().map(|(name, value)| (name.into(), value)));
+        // Headers alone can make a record too large.
+        (records[1].key, records[1].value) = (None, None);
+        let options = RecordEncodeOptions { version: 2, compression: Compression::None };
+        let mut bytes = BytesMut::new();
+        RecordBatchEncoder::encode(&mut bytes, &records, &options).unwrap();
+        leader.append(a(2), bytes.freeze());
+
+        assert_eq!(reject(leader, 1), [ARCHIVING]);
+        let letter = produce(leader, Ok(())).0.remove(0);
+        let found = letter.headers.iter().map(|(name, value)| (name.as_str(), value.clone()));
+        let found: Vec<_> = found.collect();
+        let (copied, added) = found.split_at(found.len() - own.len());
+        let [trace, _, null] = headers;
+        assert_eq!(copied, if is_kept { vec![trace, null] } else { vec![] });
+        assert_eq!(added.iter().map(|it| it.0).collect::<Vec<_>>(), own);
+        assert_eq!(added[0].1, Some("a".into()));
+    }
 }
 
 #[test]
