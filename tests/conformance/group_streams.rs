@@ -30,6 +30,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use values::{group_value, str_of};
 
+pub(crate) use deviations::QUOTA_RULE;
 pub(crate) use pure_functions::configure_topology;
 
 /// Vectors of one shard of streams groups, and of the reconciliation of one member.
@@ -123,6 +124,8 @@ impl Replay {
         let deviation = self.possible_deviation(step);
         let mut outputs = self.step(step)?;
         self.repetitions.apply(step, &mut outputs);
+        self.expect_topology_error(step, &mut outputs);
+        deviations::expect_pending_tasks(&mut outputs);
         expect_rejoin(
             &step["request"],
             self.coordinator.inspect().classic(),

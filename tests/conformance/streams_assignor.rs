@@ -1,14 +1,15 @@
 //! The pure functions of streams groups: Kafka's `StickyTaskAssignor` and `InternalTopicManager`.
 
-use crate::fields::{Fields, check_eq, integer};
-use crate::group_streams::configure_topology;
+use crate::fields::{Fields, integer};
+use crate::group_streams::{QUOTA_RULE, configure_topology};
+use crate::pins;
 use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::group::streams::assignor::{
     StickyTaskAssignor, SubtopologySpec, TaskAssignment, TaskAssignor, TaskGroupSpec, TaskId,
     TaskMemberSpec,
 };
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) const SUITE: VectorSuite =
     VectorSuite { folder: "streams_assignor", excluded_files: &[], replay };
@@ -85,8 +86,21 @@ fn replay_sticky_assignor(scenario: &Fields<'_>) -> Result<Outcome, String> {
         target.check_all_read()?;
     }
     expect.check_all_read()?;
-    check_eq("targets", &Ok(TaskAssignment::new(targets)), &StickyTaskAssignor.assign(&group))?;
+    let (expected, actual) = (Ok(TaskAssignment::new(targets)), StickyTaskAssignor.assign(&group));
+    if expected != actual && has_task_with_two_candidates(&specs) {
+        pins::report_divergence(QUOTA_RULE);
+    }
+    pins::check_eq("targets", &expected, &actual)?;
     Ok(Outcome::MatchesKafka)
+}
+
+fn has_task_with_two_candidates(members: &[TaskMemberSpec<'_>]) -> bool {
+    let mut seen = BTreeSet::new();
+    members.iter().any(|member| {
+        let offsets = member.task_offsets.iter().map(|(task, _)| task);
+        let own: BTreeSet<_> = member.standby.iter().chain(offsets).collect();
+        own.into_iter().any(|task| !seen.insert(task))
+    })
 }
 
 fn by_id<'a>(scenario: &Fields<'a>, key: &str) -> Result<BTreeMap<&'a str, Fields<'a>>, String> {

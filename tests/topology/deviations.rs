@@ -55,7 +55,7 @@ fn a_push_with_a_negative_topology_epoch_is_rejected() {
     let mut broker = broker_with_groups(&[("g", group)]);
     for (request, pushed) in [(0, -1), (1, -2), (2, i32::MIN)] {
         broker.push(request, "g", "m", pushed);
-        assert_eq!(error(&broker.responses[&request]), ErrorCode::InvalidRequest);
+        assert_eq!(error(&broker.responses[&request]), ErrorCode::StreamsInvalidTopologyEpoch);
     }
     assert_eq!((broker.events.len(), stored_epoch(&broker)), (0, -1));
 }

@@ -334,7 +334,7 @@ fn a_push_is_validated_before_the_plugin_is_called() {
         (PushRequest { group_id: "h", ..PUSH_REQUEST }, 69, "Group h not found."),
         (
             PushRequest { topology_epoch: 4, description: invalid, ..PUSH_REQUEST },
-            42,
+            131,
             "Topology epoch 4 does not match the group's current topology epoch 3.",
         ),
         (PushRequest { description: invalid, ..PUSH_REQUEST }, 42, "Unknown topology node type: 9"),

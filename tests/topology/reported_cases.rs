@@ -200,9 +200,10 @@ fn kafka_20623_the_backoff_doubles_up_to_an_hour() {
 
 #[test]
 fn kafka_20623_only_the_plugins_result_changes_a_backoff_window() {
-    for (member, topology_epoch, error) in
-        [("unknown", 3, ErrorCode::UnknownMemberId), ("m", 4, ErrorCode::InvalidRequest)]
-    {
+    for (member, topology_epoch, error) in [
+        ("unknown", 3, ErrorCode::UnknownMemberId),
+        ("m", 4, ErrorCode::StreamsInvalidTopologyEpoch),
+    ] {
         let mut broker = broker_with_groups(&[("g", group(-1, &["m"]))]);
         broker.push(0, "g", member, topology_epoch);
         assert_eq!(broker.responses[&0], Response::Push { error, message: None });

@@ -6,7 +6,10 @@ use super::values::{ROLES, task_list, topology_of};
 use crate::group_deviations::{OutputPair, array_items, expected};
 use crate::pins;
 use kafka_coordination::ErrorCode;
-use kafka_coordination::group::streams::{CurrentTasks, InspectedStreamsGroup, StatusCode, Task};
+use kafka_coordination::group::streams::{
+    CurrentTasks, InspectedStreamsGroup, StatusCode, StreamsGroupError, StreamsMemberDescription,
+    Task,
+};
 use kafka_coordination::group_record::{StreamsTopology, Subtopology};
 use kafka_coordination::metadata::{MetadataImage, TopicView};
 use serde_json::{Value, json};
@@ -16,12 +19,43 @@ impl Replay {
     /// Returns the name of the deviation after which this step and later steps may differ from
     /// Kafka's. Call it before running the step.
     pub(super) fn possible_deviation(&mut self, step: &Value) -> Option<&'static str> {
-        self.deviation_of_heartbeat(step).or_else(|| {
-            let count = |name: &str| self.image.topic_by_name(name).map(TopicView::partition_count);
-            let topologies = self.topologies.as_object()?.values();
-            let mut topologies = topologies.filter_map(|it| topology_of(it).ok());
-            topologies.any(|it| depends_on_order(&it, count)).then_some(ORDER_RULE)
-        })
+        self.deviation_of_heartbeat(step)
+            .or_else(|| {
+                let count =
+                    |name: &str| self.image.topic_by_name(name).map(TopicView::partition_count);
+                let topologies = self.topologies.as_object()?.values();
+                let mut topologies = topologies.filter_map(|it| topology_of(it).ok());
+                topologies.any(|it| depends_on_order(&it, count)).then_some(ORDER_RULE)
+            })
+            .or_else(|| {
+                expected(step).get("assignor")?;
+                let inspect = self.coordinator.inspect();
+                let mut groups = inspect.streams_groups();
+                groups.any(|(_, it)| has_task_with_two_candidates(&it)).then_some(QUOTA_RULE)
+            })
+    }
+
+    /// Expects the codes of Kafka 4.4.1 for a negative topology epoch, and for another topology of
+    /// the group's epoch.
+    pub(super) fn expect_topology_error(&mut self, step: &Value, outputs: &mut [OutputPair]) {
+        let request = &step["request"];
+        let Some(topology) = request["topology"].as_str() else { return };
+        let Some((_, expected, _)) = outputs.iter_mut().find(|it| it.0 == "response") else {
+            return;
+        };
+        let (epoch, kafka) =
+            (self.topologies[topology]["epoch"].clone(), &self::expected(step)["response"]);
+        let (rule, code) = if epoch.as_i64() < Some(0) && kafka["error"] == -1 {
+            ("negative_topology_epoch", ErrorCode::StreamsInvalidTopology)
+        } else if kafka["error_message"] == StreamsGroupError::TopologyUpdate.to_string()
+            && self.group_of(request).is_some_and(|it| epoch == it.description.topology.epoch)
+        {
+            ("other_topology_of_same_epoch", ErrorCode::StreamsInvalidTopologyEpoch)
+        } else {
+            return;
+        };
+        pins::report_deviation(rule);
+        *expected = json!({"error": code.code(), "error_message": true});
     }
 
     /// Whether Kafka fences a heartbeat without task lists that may have the member's previous
@@ -56,6 +90,16 @@ impl Replay {
         {
             return Some("shutdown_outlives_static_members");
         }
+        let is_replaced = |member: &&StreamsMemberDescription| {
+            request["member_id"] == *member.member_id
+                || member.instance_id.as_deref().is_some_and(|it| request["instance_id"] == it)
+        };
+        if request["member_epoch"] == 0
+            && request["rack_id"].is_null()
+            && members.iter().filter(is_replaced).any(|member| member.rack_id.is_some())
+        {
+            return Some("rack_survives_join");
+        }
         let tasks = tasks_of_sender(&group, request)?;
         let is_reported = |task: &Task| {
             let mut lists = ROLES.iter().flat_map(|(_, role)| task_list(&request[role])).flatten();
@@ -73,6 +117,45 @@ impl Replay {
         (response["error"] == ErrorCode::InvalidRequest.code()
             && held.any(|(_, task)| is_reported(task) && is_gone(task)))
         .then_some("own_task_refused")
+    }
+}
+
+/// The rule for a task whose state two members have: Kafka may try only one that is at its quota.
+pub(crate) const QUOTA_RULE: &str = "candidate_at_quota";
+
+fn has_task_with_two_candidates(group: &InspectedStreamsGroup) -> bool {
+    let mut seen = BTreeSet::new();
+    group.description.members.iter().any(|member| {
+        let offsets = member.task_offsets.iter().map(|(task, _)| task);
+        let own: BTreeSet<_> = member.assignment.standby.iter().chain(offsets).collect();
+        own.into_iter().any(|task| !seen.insert(task))
+    })
+}
+
+/// Pins the assignment of each described member that has Kafka's tasks and further ones, while its
+/// group is not stable.
+pub(super) fn expect_pending_tasks(outputs: &mut [OutputPair]) {
+    let Some((_, expected, actual)) = outputs.iter_mut().find(|it| it.0 == "group") else { return };
+    if pins::has_diverged() || expected["group_state"] == "Stable" {
+        return;
+    }
+    let tasks = |member: &Value| {
+        let mut tasks = BTreeSet::new();
+        for (_, role) in ROLES {
+            for (id, partitions) in task_list(&member["assignment"][role]).into_iter().flatten() {
+                tasks.extend(partitions.into_iter().map(|it| (role, id.to_string(), it)));
+            }
+        }
+        tasks
+    };
+    for (id, member) in
+        expected.get_mut("members").and_then(Value::as_object_mut).into_iter().flatten()
+    {
+        let (of_kafka, own) = (tasks(member), tasks(&actual["members"][id]));
+        if of_kafka != own && of_kafka.is_subset(&own) {
+            pins::report_deviation("pending_tasks_not_described");
+            pin("assignment", member, &actual["members"][id]);
+        }
     }
 }
 

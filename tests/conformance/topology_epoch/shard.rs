@@ -285,6 +285,10 @@ impl Replay {
                 pins::report_deviation("push of epoch -1 refused");
                 OperationResult::default()
             }
+            Err(error) if error.code() == ErrorCode::StreamsInvalidTopologyEpoch => {
+                pins::report_deviation("code of a wrong epoch");
+                OperationResult::rejected(ErrorCode::InvalidRequest)
+            }
             Err(error) => OperationResult::rejected(error.code()),
         })
     }

@@ -69,7 +69,7 @@ fn copartition_groups_and_their_indexes_may_come_in_any_order() {
 }
 
 #[test]
-fn other_copartition_groups_are_a_topology_update() {
+fn other_copartition_groups_are_another_topology() {
     let changed = [
         topology(&[[&[1], &[], &[1, 0]], [&[2, 0], &[1, 0], &[]]]),
         topology(&[[&[2], &[], &[1, 0]], [&[1, 0], &[1], &[]]]),
@@ -78,6 +78,6 @@ fn other_copartition_groups_are_a_topology_update() {
     ];
     for topology in &changed {
         let response = host_with_a_member().heartbeat(&join("second", topology));
-        assert_eq!(response, Err(StreamsGroupError::TopologyUpdate), "{topology:?}");
+        assert_eq!(response, Err(StreamsGroupError::TopologyDiffers), "{topology:?}");
     }
 }

@@ -5,7 +5,9 @@ use crate::streams_host::{
     GROUP, Host, StreamThread, config_without_delays, join, minimal_heartbeat, topology,
 };
 use kafka_coordination::group::assignor::AssignorError;
-use kafka_coordination::group::streams::assignor::{TaskAssignment, TaskAssignor, TaskGroupSpec};
+use kafka_coordination::group::streams::assignor::{
+    SubtopologySpec, TaskAssignment, TaskAssignor, TaskGroupSpec, TaskId, TaskMemberSpec,
+};
 use kafka_coordination::group::streams::{
     StatusCode, StreamsGroupError, StreamsGroupState, StreamsHeartbeat, StreamsSettings,
     TaskOffset, assignor,
@@ -332,4 +334,62 @@ fn a_removed_member_rejoins_once_the_classic_group_that_took_its_id_is_empty() {
     assert_eq!(host.heartbeat(&next).err(), Some(StreamsGroupError::UnknownMember));
     host.heartbeat(&join("m", &topology)).unwrap();
     assert_eq!(host.describe().members.len(), 1);
+}
+
+#[test]
+fn a_static_member_that_restarts_without_a_rack_has_none() {
+    let (mut host, topology) = (host(), topology(1));
+    let rack = |host: &Host| host.describe().members[0].rack_id.as_deref().map(str::to_owned);
+    let first = StreamsHeartbeat { rack_id: Some("east"), ..static_join("a", &topology) };
+    StreamThread::join(&mut host, &first).heartbeat(&mut host);
+    assert_eq!(rack(&host).as_deref(), Some("east"), "a heartbeat leaves out what is unchanged");
+    host.heartbeat(&static_leave("a")).unwrap();
+    host.heartbeat(&static_join("b", &topology)).unwrap();
+    assert_eq!(rack(&host), None);
+}
+
+#[test]
+fn a_member_is_described_with_the_tasks_that_it_has_not_revoked_yet() {
+    let (mut host, topology) = (host(), topology(1));
+    let described = |host: &Host| host.describe().members.remove(0).assignment;
+    let mut thread = StreamThread::join(&mut host, &join("a", &topology));
+    let all = thread.tasks.clone();
+    host.heartbeat(&StreamsHeartbeat { process_id: Some("q"), ..join("b", &topology) }).unwrap();
+    thread.heartbeat(&mut host);
+    assert_eq!((thread.tasks.active.len(), described(&host)), (2, all));
+    thread.heartbeat(&mut host);
+    assert_eq!(described(&host), thread.tasks);
+}
+
+#[test]
+fn the_error_for_a_topology_depends_on_its_epoch() {
+    let of = |epoch, subtopologies| StreamsTopology { epoch, ..topology(subtopologies) };
+    for (topology, expected) in [
+        (of(1, 1), None),
+        (of(0, 2), None),
+        (of(1, 2), Some(ErrorCode::StreamsInvalidTopologyEpoch)),
+        (of(2, 2), Some(ErrorCode::InvalidRequest)),
+        (of(-1, 1), Some(ErrorCode::StreamsInvalidTopology)),
+    ] {
+        let mut host = host();
+        host.heartbeat(&join("a", &of(1, 1))).unwrap();
+        let error = host.heartbeat(&join("b", &topology)).err();
+        assert_eq!(error.map(|it| it.code()), expected, "{topology:?}");
+    }
+}
+
+#[test]
+fn a_task_goes_to_the_first_holder_of_its_standby_that_is_below_its_quota() {
+    let tasks = [0, 1, 2, 3].map(|partition| [TaskId { subtopology: 0, partition }]);
+    let subtopologies = [SubtopologySpec::new("0", 4, true)];
+    // Each member has room for one task, and each process has one already.
+    for (full, expected) in [(0, [0, 3, 2, 1]), (1, [2, 0, 3, 1])] {
+        let ids = [("a", "p"), ("b", "p"), ("c", "q"), ("d", "q")];
+        let mut members = ids.map(|(id, process)| TaskMemberSpec::new(id, process));
+        (members[full].active, members[3].active) = (&tasks[0], &tasks[1]);
+        (members[0].standby, members[2].standby) = (&tasks[2], &tasks[2]);
+        let group = TaskGroupSpec::new(&subtopologies, &members);
+        let targets = Vec::from(expected.map(|it: usize| (tasks[it].to_vec(), Vec::new())));
+        assert_eq!(assignor::StickyTaskAssignor.assign(&group), Ok(TaskAssignment::new(targets)));
+    }
 }
