@@ -2,7 +2,9 @@
 //! failed or uncommitted writes, and coordinator loads.
 
 use crate::fields::{Fields, check_eq};
-use crate::group_deviations::{OutputPair, clear_stale_assignments, compare_or_pin};
+use crate::group_deviations::{
+    OutputPair, clear_stale_assignments, compare_or_pin, expect_rejoin_during_load,
+};
 use crate::group_driver::{Driver, NullFields, response_value};
 use crate::group_records;
 use crate::runner::{Outcome, VectorSuite};
@@ -51,7 +53,10 @@ impl Replay {
             if step.find("expect_fixed").is_some() {
                 outcome = Outcome::Deviated;
             }
-            let result = replay.step(op, &step).and_then(|it| compare_or_pin(&it, || deviation));
+            let result = replay.step(op, &step).and_then(|mut outputs| {
+                expect_rejoin_during_load(&steps[number], &mut outputs);
+                compare_or_pin(&outputs, || deviation)
+            });
             let result = result.and_then(|()| step.check_all_read());
             result.map_err(|error| format!("step {number} ({op}): {error}"))?;
         }

@@ -7,7 +7,9 @@ mod state;
 mod values;
 
 use crate::fields::{Fields, integer};
-use crate::group_deviations::{OutputPair, clear_empty_times, compare_or_pin, expect_rejoin};
+use crate::group_deviations::{
+    OutputPair, clear_empty_times, compare_or_pin, expect_rejoin, rack_change,
+};
 use crate::group_driver::FixedUuidRandom;
 use crate::group_records;
 use crate::image::topic_id;
@@ -103,8 +105,10 @@ impl Replay {
         replay.with_coordinator(|it, env| it.loaded_at(0, 0, env));
         let mut outcome = Outcome::MatchesKafka;
         group_records::check(scenario.value("steps")?, false)?;
-        for (number, step) in scenario.list("steps")?.iter().enumerate() {
+        let steps = scenario.list("steps")?;
+        for (number, step) in steps.iter().enumerate() {
             let deviation = replay.possible_deviation(step);
+            let deviation = || deviation.or_else(|| rack_change(&steps[..=number]));
             let is_wrongly_rejected = replay.is_own_instance_id_unreleased(step);
             let step = Fields::of(step)?;
             let nothing = Value::Object(Map::new());
@@ -118,7 +122,7 @@ impl Replay {
             let result = if is_wrongly_rejected {
                 replay.step_on_copy(op, &step, &expect)
             } else {
-                replay.step(op, &step, &expect).and_then(|it| compare_or_pin(&it, || deviation))
+                replay.step(op, &step, &expect).and_then(|it| compare_or_pin(&it, deviation))
             };
             let result =
                 result.and_then(|()| step.check_all_read()).and_then(|()| expect.check_all_read());

@@ -12,6 +12,7 @@ use kafka_coordination::group::protocol::{
 };
 use kafka_coordination::group::{ClassicGroupState, InspectedClassicGroup, InspectedClassicMember};
 use kafka_coordination::group_record::{GroupRecord, List};
+use kafka_coordination::metadata::{ClusterImage, MetadataImage as _, TopicView};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -56,7 +57,11 @@ impl Driver {
         }
         if step["op"] == "consumer_heartbeat" && step["member_epoch"] == 0 {
             let has_revoking_member = group.members.iter().any(is_revoking);
-            return has_revoking_member.then_some("upgrade_frees_partitions_being_revoked");
+            if has_revoking_member {
+                return Some("upgrade_frees_partitions_being_revoked");
+            }
+            let has_gone = group.members.iter().any(|it| has_gone_partition(it, &self.image));
+            return has_gone.then_some("upgrade_assigns_partitions_that_are_gone");
         }
         if !is_static_rejoin(step) || group.state != ClassicGroupState::Stable {
             return None;
@@ -114,6 +119,16 @@ fn is_revoking(member: &InspectedClassicMember<'_>) -> bool {
     !owned.unwrap_or_default().is_subset(&assigned.unwrap_or_default())
 }
 
+/// Whether a member's assignment has a partition that its topic lacks.
+fn has_gone_partition(member: &InspectedClassicMember<'_>, image: &ClusterImage) -> bool {
+    let Ok(assignment) = Assignment::decode(member.assignment) else { return false };
+    assignment.partitions.iter().any(|it| {
+        let topic = it.topic.as_str().and_then(|name| image.topic_by_name(name));
+        let count = topic.map(TopicView::partition_count);
+        count.is_some_and(|count| it.partitions.iter().any(|index| !(0..count).contains(&index)))
+    })
+}
+
 /// Whether Kafka's records for this `ConsumerGroupHeartbeat` replace a member by one with a setting
 /// that the request does not have.
 pub(crate) fn inherits_setting(request: &Value, expect: &Value) -> bool {
@@ -138,6 +153,29 @@ pub(crate) fn inherits_setting(request: &Value, expect: &Value) -> bool {
     let records = array_items(&expect["records"]).chain(array_items(&expect["refused_records"]));
     request["member_epoch"] == 0
         && records.skip_while(|it| !deletes_member(it)).find_map(inherits) == Some(true)
+}
+
+/// The rule for the last of `steps`, if Kafka's records give a static member of a consumer group
+/// another rack than an earlier step.
+pub(crate) fn rack_change(steps: &[Value]) -> Option<&'static str> {
+    let rack = |record: &Value| {
+        let key = from_hex(record["key"].as_str()?).ok()?;
+        let value = from_hex(record["value"].as_str()?).ok()?;
+        let record = GroupRecord::decode(&key, Some(&value)).ok()?;
+        let GroupRecord::ConsumerGroupMemberMetadata { value: Some(member), .. } = record else {
+            return None;
+        };
+        Some((member.instance_id?.to_string(), member.rack_id.map(|it| it.to_string())))
+    };
+    let racks = |step| {
+        let records = ["records", "refused_records"].map(|it| array_items(&expected(step)[it]));
+        records.into_iter().flatten().filter_map(rack)
+    };
+    let (step, earlier) = steps.split_last()?;
+    let is_changed = |(instance_id, new)| {
+        earlier.iter().flat_map(racks).any(|(id, old)| id == instance_id && old != new)
+    };
+    racks(step).any(is_changed).then_some("static_member_changes_rack")
 }
 
 pub(crate) fn is_static_rejoin(step: &Value) -> bool {
@@ -235,6 +273,17 @@ pub(crate) fn expect_rejoin<'a>(
     {
         pins::report_deviation("removed_member_of_classic_group");
         expected["error"] = ErrorCode::UnknownMemberId.code().into();
+    }
+}
+
+/// Expects `REBALANCE_IN_PROGRESS` in place of Kafka's response to a `SyncGroup` during a load.
+pub(crate) fn expect_rejoin_during_load(step: &Value, outputs: &mut [OutputPair]) {
+    let responses = outputs.iter_mut().filter(|it| it.0 == "answers" && step["op"] == "sync");
+    for response in responses.filter_map(|it| it.1.as_array_mut()).flatten() {
+        if response["error"] == "COORDINATOR_LOAD_IN_PROGRESS" {
+            pins::report_deviation("sync_during_load");
+            response["error"] = "REBALANCE_IN_PROGRESS".into();
+        }
     }
 }
 

@@ -7,7 +7,9 @@ mod values;
 
 use crate::fields::{Fields, check_eq, integer};
 use crate::group_consumer::{StubAssignor, group_value, partitions_of};
-use crate::group_deviations::{OutputPair, clear_stale_assignments, compare_or_pin};
+use crate::group_deviations::{
+    OutputPair, clear_stale_assignments, compare_or_pin, expect_rejoin_during_load, rack_change,
+};
 use crate::group_driver::{Driver, NullFields, strings};
 use crate::group_protocol;
 use crate::group_records;
@@ -99,6 +101,7 @@ impl Replay {
             let unlabelled_deviation = replay.driver.possible_deviation(steps, COMMIT_TIMEOUT_MS);
             let expect = replay.step(step).map_err(add_step_context)?;
             let mut outputs = replay.outputs(&expect, &after);
+            expect_rejoin_during_load(step, &mut outputs);
             let step = Step { labels, steps, before: &before, after: &after };
             let [(_, expected, actual), ..] = &mut outputs;
             if !pins::has_diverged()
@@ -108,8 +111,10 @@ impl Replay {
                 pins::report_deviation(rule);
                 expected[0]["error"] = error.into();
             }
-            compare_or_pin(&outputs, || step.defect().or(unlabelled_deviation))
-                .map_err(add_step_context)?;
+            compare_or_pin(&outputs, || {
+                step.defect().or(unlabelled_deviation).or_else(|| rack_change(steps))
+            })
+            .map_err(add_step_context)?;
             expect.check_all_read().map_err(add_step_context)?;
             before = after;
         }

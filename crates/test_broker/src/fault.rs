@@ -48,7 +48,8 @@ pub struct Fault {
 
 impl Fault {
     /// The request takes no effect, and gets this error for all its partitions, topics or groups. A `Produce`
-    /// with `acks=0` has no response, so its connection is closed.
+    /// with `acks=0` has no response, so its connection is closed. As during a real load, a `SyncGroup` gets
+    /// `REBALANCE_IN_PROGRESS` in place of `COORDINATOR_LOAD_IN_PROGRESS`.
     ///
     /// # Panics
     /// For `NONE` and `DUPLICATE_SEQUENCE_NUMBER`, which clients take for a success. Also for an API other

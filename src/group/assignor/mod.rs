@@ -163,8 +163,8 @@ pub trait Assignor {
     /// Computes a new target assignment that may depend on racks. This is the method that the
     /// coordinator calls. By default it ignores the racks, and calls [`assign`](Self::assign).
     ///
-    /// A group rebalances when the racks of a subscribed partition change (KIP-1101). As in Kafka,
-    /// a member's new rack starts no rebalance, and counts in the next.
+    /// A group rebalances when the racks of a subscribed partition change (KIP-1101), and when a
+    /// static member's rack does. A dynamic member that restarts is a new one, which rebalances too.
     ///
     /// # Errors
     /// [`AssignorError`].

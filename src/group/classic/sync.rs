@@ -148,7 +148,7 @@ impl ClassicGroupMut<'_> {
             let error = if failure.is_too_large() && self.shrink_to_fit_batch() {
                 ClassicGroupError::Rebalancing
             } else {
-                ClassicGroupError::Coordinator { code: failure.code() }
+                ClassicGroupError::Coordinator { code: failure.code() }.for_sync()
             };
             self.clear_assignments(error);
             self.rebalance("the assignment was not written", None);
@@ -199,7 +199,7 @@ impl ClassicGroupMut<'_> {
             ClassicResponse::Join(JoinAnswer::error(error, None))
         } else if member.sync == awaiting {
             self.group.members.set_awaiting_sync(key, failed);
-            ClassicResponse::Sync(Err(error))
+            ClassicResponse::Sync(Err(error.for_sync()))
         } else {
             return;
         };

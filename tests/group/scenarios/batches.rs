@@ -1,6 +1,8 @@
 //! Writes must fit the maximum batch size, because an oversized write fails on every retry.
 
 use super::host::{GROUP, Host, REQUEST, commit};
+use super::requests::offset;
+use kafka_coordination::ErrorCode;
 use kafka_coordination::group::{GroupConfig, GroupResponse};
 
 const MAX_BATCH_BYTES: usize = 2_000;
@@ -10,6 +12,17 @@ fn host() -> Host {
     let mut host = Host::new(config.with_batch_max_bytes(MAX_BATCH_BYTES));
     host.log_max_batch_bytes = MAX_BATCH_BYTES;
     host
+}
+
+#[test]
+fn a_commit_that_exceeds_a_batch_gets_invalid_commit_offset_size() {
+    let offsets: Vec<_> = (0..100).map(|partition| offset("a", partition)).collect();
+    for producer_id in [None, Some(7)] {
+        let mut host = host();
+        let refused = host.commit_offsets(GROUP, producer_id, &offsets);
+        assert_eq!((refused, host.log.len()), (ErrorCode::InvalidCommitOffsetSize, 0));
+        assert_eq!(host.commit_offsets(GROUP, producer_id, &offsets[..10]), ErrorCode::None);
+    }
 }
 
 #[test]

@@ -1,12 +1,27 @@
 //! A new coordinator whose log is not fully committed, and topics that were deleted meanwhile.
 
+use super::classic_client::{Client, form_stable_group};
 use super::host::{GROUP, Host, SESSION_TIMEOUT_MS};
-use super::requests::offset;
+use super::requests::{error_code, offset};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::offsets::OffsetToCommit;
-use kafka_coordination::group::{GroupConfig, GroupCoordinator};
+use kafka_coordination::group::{ClassicGroupError, GroupConfig, GroupCoordinator};
 
 const LOAD_IN_PROGRESS: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
+
+#[test]
+fn a_sync_during_a_load_makes_the_member_join_again() {
+    let mut host = Host::new(GroupConfig::default());
+    let [mut leader, mut follower] = ["i", "j"].map(|it| Client::new(it, &["a"]));
+    form_stable_group(&mut host, [&mut leader, &mut follower], [&[], &[]]);
+    let end = host.log.len() as i64;
+    host.replay(GroupConfig::default());
+    assert_eq!(follower.sync(&mut host, &[]), Err(ClassicGroupError::Rebalancing));
+    assert_eq!(error_code(&follower.join(&mut host)), LOAD_IN_PROGRESS);
+
+    host.call(|it, env| it.loaded_at(end, end, env));
+    assert_eq!(follower.sync(&mut host, &[]).err(), None);
+}
 
 #[test]
 fn nothing_is_served_until_the_loaded_log_is_committed() {

@@ -160,6 +160,24 @@ fn a_removed_consumer_finds_no_group_if_another_protocol_type_uses_its_id() {
 }
 
 #[test]
+fn an_upgrade_assigns_no_partition_that_is_gone() {
+    for (count, expected) in [(4, &[0, 1, 2, 3][..]), (2, &[0, 1])] {
+        let mut host = Host::new(GroupConfig::default());
+        host.create_topic("a", 4);
+        let [mut owner, mut other] = ["i", "j"].map(|it| Client::new(it, &["a"]));
+        form_stable_group(&mut host, [&mut owner, &mut other], [&[("a", &[0, 1, 2, 3])], &[]]);
+        host.create_topic("a", count);
+        let join = ConsumerHeartbeat { instance_id: Some("i"), ..join_heartbeat("new", &["a"]) };
+        let responses = host.consumer_heartbeat(&join);
+        let [GroupResponse::ConsumerGroupHeartbeat(Ok(joined))] = &responses[..] else {
+            panic!("{responses:?}")
+        };
+        let assigned = joined.assignment.as_ref().unwrap().iter().map(|it| it.partition.partition);
+        assert_eq!(assigned.collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
 fn an_upgrade_leaves_a_partition_with_the_member_that_is_revoking_it() {
     let mut host = Host::new(GroupConfig::default());
     let [mut owner, mut other] = ["i", "j"].map(|it| Client::new(it, &["a"]));

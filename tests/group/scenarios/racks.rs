@@ -65,6 +65,26 @@ fn an_assignor_follows_the_racks_of_members_replicas_and_brokers() {
 }
 
 #[test]
+fn a_static_member_that_restarts_in_another_rack_is_assigned_again() {
+    let mut host =
+        Host::new(GroupConfig::default().with_consumer_assignors(vec![Arc::new(LocalOnly)]));
+    host.apply(ImageDelta::new(2).register_broker(1, Some("east")));
+    let mut run = |member_id, rack_id| {
+        let join = join_heartbeat(member_id, &["a"]);
+        let join = ConsumerHeartbeat { instance_id: Some("i"), rack_id, ..join };
+        host.consumer_heartbeat(&join);
+        let group = host.group();
+        host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -2, ..join });
+        (group.epoch, group.members[0].target.len())
+    };
+    let (epoch, partitions) = run("a", Some("west"));
+    assert_eq!(partitions, 0);
+    assert_eq!(run("b", Some("east")), (epoch + 1, 2));
+    assert_eq!(run("c", Some("east")), (epoch + 1, 2));
+    assert_eq!(run("d", None), (epoch + 2, 0));
+}
+
+#[test]
 fn what_is_unknown_has_no_rack() {
     let mut delta = ImageDelta::new(1);
     delta

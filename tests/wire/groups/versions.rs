@@ -5,8 +5,8 @@ use kafka_coordination::ErrorCode;
 use kafka_coordination::group::{ClassicGroupError, ConsumerGroupError, JoinAnswer, JoinedMember};
 use kafka_coordination::wire::group::{
     consumer_heartbeat_response, described_consumer_group, described_group, join_group_response,
-    leave_group_response, named_groups, with_consumer_heartbeat, with_join_group, with_leave_group,
-    with_sync_group,
+    leave_group_response, named_groups, sync_group_response, with_consumer_heartbeat,
+    with_join_group, with_leave_group, with_sync_group,
 };
 use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, GroupId, JoinGroupRequest, LeaveGroupRequest, RequestKind,
@@ -187,4 +187,15 @@ fn a_group_of_the_other_type_is_distinguished_from_a_missing_one() {
     };
     assert_eq!(consumer("billing").as_deref(), Some("Group billing is not a consumer group."));
     assert_eq!(consumer("none").as_deref(), Some("Group none not found."));
+}
+
+/// A host sends this error itself while it has no coordinator for the group.
+#[test]
+fn no_sync_group_response_has_coordinator_load_in_progress() {
+    for code in ErrorCode::all() {
+        let is_loading = code == ErrorCode::CoordinatorLoadInProgress;
+        let expected = if is_loading { ErrorCode::RebalanceInProgress } else { code };
+        let response = sync_group_response(Err(ClassicGroupError::Coordinator { code }));
+        assert_eq!(response.error_code, expected.code());
+    }
 }

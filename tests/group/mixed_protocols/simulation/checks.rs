@@ -134,9 +134,9 @@ impl Simulation {
         for (_, response) in responses {
             let code = match response {
                 GroupResponse::JoinGroup(it) => it.result.expect_err("GP-7").code(),
-                GroupResponse::SyncGroup(Err(error))
-                | GroupResponse::Heartbeat(Err(error))
-                | GroupResponse::LeaveGroup(Err(error)) => error.code(),
+                GroupResponse::Heartbeat(Err(error)) | GroupResponse::LeaveGroup(Err(error)) => {
+                    error.code()
+                }
                 GroupResponse::ConsumerGroupHeartbeat(Err(error)) => error.code(),
                 GroupResponse::DeleteGroups(groups) => groups[0].1.expect_err("GP-7").code(),
                 GroupResponse::Offsets(
@@ -148,6 +148,7 @@ impl Simulation {
                 GroupResponse::Offsets(OffsetsAnswer::EndTransaction(Err(
                     ErrorCode::NotLeaderOrFollower,
                 )))
+                | GroupResponse::SyncGroup(Err(ClassicGroupError::Rebalancing))
                 | GroupResponse::Heartbeat(Ok(())) => continue,
                 _ => panic!("GP-7: {response:?}"),
             };
