@@ -105,6 +105,9 @@ pub(in crate::wire) struct Topics<'a> {
 impl<'a> Topics<'a> {
     /// Adds the requested topics, or `all`, to the response `cluster`. Also returns the topics to
     /// create.
+    ///
+    /// Deviation: an entry with neither a name nor an id is ignored. Kafka fails the request with
+    /// `UNKNOWN_SERVER_ERROR` (KAFKA-21786).
     pub(in crate::wire) fn respond(
         self,
         request: &MetadataRequest,
@@ -122,11 +125,7 @@ impl<'a> Topics<'a> {
         );
         let lacks_name = entries.iter().any(|topic| topic.name.is_none());
         if version < 12 && (lacks_name || !ids.is_empty()) {
-            return (metadata_error(entries, ErrorCode::InvalidRequest), Vec::new());
-        }
-        if lacks_name && ids.is_empty() {
-            // Kafka fails on an entry that has neither a name nor an id.
-            return (metadata_error(entries, ErrorCode::UnknownServerError), Vec::new());
+            return (invalid_request(entries), Vec::new());
         }
         let names = match requested {
             None => {
@@ -218,8 +217,9 @@ pub(in crate::wire) fn missing_topic_error(name: &str) -> ErrorCode {
     }
 }
 
-/// The response to a `Metadata` request that fails as a whole.
-fn metadata_error(entries: &[MetadataRequestTopic], error: ErrorCode) -> MetadataResponse {
+/// The response to a `Metadata` request that is invalid as a whole.
+fn invalid_request(entries: &[MetadataRequestTopic]) -> MetadataResponse {
+    let error = ErrorCode::InvalidRequest;
     let topics = entries.iter().map(|entry| {
         MetadataResponseTopic::default()
             .with_error_code(error.code())

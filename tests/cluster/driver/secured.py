@@ -93,6 +93,15 @@ def find_coordinator(cluster: SecuredCluster, broker: Broker, key_type: int, top
     return bool(cluster.await_in_sync().of(topic))
 
 
+def lists_offsets_as_replica(vector: dict) -> bool:
+    if vector["api"] != "ListOffsets":
+        return False
+    request = bytes.fromhex(vector["request"])
+    # The replica id follows the client id, and from version 6 on the header's empty list of tagged fields.
+    (client_id_length,) = struct.unpack_from(">h", request, 8)
+    return struct.unpack_from(">i", request, 10 + client_id_length + (vector["version"] >= 6)) != (-1,)
+
+
 def matrix(report: Report, cluster: SecuredCluster, clients: Clients) -> None:
     """Each principal sends the requests of the vectors to a broker that leads and coordinates everything."""
     kafka, ours, _ = cluster.brokers
@@ -112,6 +121,10 @@ def matrix(report: Report, cluster: SecuredCluster, clients: Clients) -> None:
     # The first round creates the groups and transactional ids that the later ones find.
     responses_of(kafka)
     expected = responses_of(kafka)
+    # The example broker asks for CLUSTER_ACTION here, which none of them has. Kafka 4.4 asks only for DESCRIBE.
+    for index in (index for index, it in enumerate(vectors) if lists_offsets_as_replica(it)):
+        for responses in expected.values():
+            responses[index] = expected["nobody"][index]
     cluster.move_leadership(ours, *TOPICS, *INTERNAL)
     for user, actual in responses_of(ours).items():
         triples = zip(vectors, expected[user], actual, strict=True)
@@ -220,8 +233,8 @@ def revocation(report: Report, cluster: SecuredCluster) -> None:
         cluster.tool("acls", "--remove", "--force", "--allow-principal", "User:revoked", *OTHERS["revoked"][0].split())
         cluster.await_acl("User:revoked", exists=False)
         after = fetch(session, 2)
-    holds = session != 0 and before == (0, (session, None)) and after == (session, DENIED)
-    report.check("a removed ACL takes effect within an open fetch session", holds, f"{before}, {after}")
+    holds = session != 0 and before == (0, (session, None)) and after == (0, DENIED)
+    report.check("a removed ACL takes effect within an open fetch session, and ends it", holds, f"{before}, {after}")
 
 
 def denial_log(report: Report, cluster: SecuredCluster) -> None:

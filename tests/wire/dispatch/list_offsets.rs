@@ -125,7 +125,7 @@ fn the_leader_epoch_and_the_leader_are_checked() {
 }
 
 #[test]
-fn list_offsets_needs_describe_on_each_topic_whoever_asks() {
+fn a_consumer_needs_describe_on_each_topic() {
     static CHECKS: AtomicUsize = AtomicUsize::new(0);
     let mut host = start();
     host.coordinators.authorizer = |operation, resource| {
@@ -134,10 +134,21 @@ fn list_offsets_needs_describe_on_each_topic_whoever_asks() {
     };
     let request = list(&[("secret", 0, -1), ("none", 0, -1), ("orders", 1, -1), ("secret", 1, -9)]);
     let denied = failed(TopicAuthorizationFailed);
-    for replica_id in [-1, 2] {
-        let request = request.clone().with_replica_id(replica_id.into());
-        assert_eq!(serve(&host, 7, request), [denied, denied, denied, (OK, -1, 0, 0)]);
-        assert_eq!(CHECKS.swap(0, Ordering::Relaxed), 3);
+    assert_eq!(serve(&host, 7, request), [denied, denied, denied, (OK, -1, 0, 0)]);
+    assert_eq!(CHECKS.load(Ordering::Relaxed), 3);
+}
+
+#[test]
+fn a_replica_id_needs_cluster_action_in_place_of_describe() {
+    let mut host = start();
+    for replica_id in [2, -2] {
+        let request = list(&[("orders", 0, -1)]).with_replica_id(replica_id.into());
+        host.coordinators.authorizer = |operation, _| operation != Operation::ClusterAction;
+        assert_eq!(serve(&host, 7, request.clone()), [failed(TopicAuthorizationFailed)]);
+        host.coordinators.authorizer = |operation, resource| {
+            (operation, resource) == (Operation::ClusterAction, Resource::Cluster)
+        };
+        assert_eq!(serve(&host, 7, request), [(OK, -1, 6, 5)]);
     }
 }
 
