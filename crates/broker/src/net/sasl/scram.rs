@@ -8,7 +8,7 @@ use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine};
 use std::io;
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 /// The iterations that Kafka allows.
 const ITERATIONS: RangeInclusive<u32> = 4_096..=16_384;
@@ -49,6 +49,28 @@ fn xor(left: &[u8], right: &[u8]) -> Vec<u8> {
     left.iter().zip(right).map(|(left, right)| left ^ right).collect()
 }
 
+/// The credential of an unknown user. A refusal before the client's proof would reveal which users
+/// exist. So would a salt that changes with each attempt, or looks unlike those of Kafka's tools,
+/// which write 130 random bits in base 36.
+fn made_up_credential(hash: Hash, user: &str) -> Option<Credential> {
+    static KEY: LazyLock<Option<[u8; 32]>> = LazyLock::new(|| crypto::random().ok());
+    let digest = hash.hmac(KEY.as_ref()?, user.as_bytes());
+    let mut number: [u8; 17] = *digest.first_chunk()?;
+    number[0] &= 0b11;
+    let mut salt = Vec::new();
+    while number != [0; 17] {
+        let mut remainder = 0;
+        for byte in &mut number {
+            let dividend = remainder << 8 | u32::from(*byte);
+            (*byte, remainder) = (u8::try_from(dividend / 36).ok()?, dividend % 36);
+        }
+        salt.insert(0, u8::try_from(char::from_digit(remainder, 36)?).ok()?);
+    }
+    // No digest is empty, so no proof matches the stored key.
+    let iterations = ITERATIONS.start().cast_signed();
+    Some(Credential { salt, stored_key: Vec::new(), server_key: Vec::new(), iterations })
+}
+
 impl ScramServer {
     /// Handles the client's first message, and returns the server's. `None` is a failure.
     pub(crate) fn start(
@@ -58,7 +80,8 @@ impl ScramServer {
         own_nonce: &str,
     ) -> Option<(Self, String)> {
         let ClientFirst { user, nonce, bare } = ClientFirst::parse(message)?;
-        let credential = credentials.get(&user, mechanism_id(hash))?;
+        let credential = credentials.get(&user, mechanism_id(hash));
+        let credential = credential.or_else(|| made_up_credential(hash, &user).map(Arc::new))?;
         let iterations = u32::try_from(credential.iterations).ok();
         let iterations = iterations.filter(|it| it >= ITERATIONS.start())?;
         let (nonce, salt) =

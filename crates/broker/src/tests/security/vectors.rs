@@ -4,6 +4,7 @@ use super::*;
 use crate::net::sasl::scram::{ScramClient, ScramServer};
 use crate::net::tls::mapper::PrincipalMapper;
 use crate::net::tls::subject;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use kafka_coordination::metadata::record::RemoveUserScramCredentialRecord;
 use serde_json::{Value, json};
 
@@ -79,7 +80,8 @@ fn scram_has_the_messages_of_kafka_and_refuses_altered_ones() {
         let removal =
             RemoveUserScramCredentialRecord { name: user.into(), mechanism: mechanism_id(hash) };
         credentials.apply([removal.into()]);
-        assert!(start(first, &credentials).is_none() && credentials.users().next().is_none());
+        assert!(credentials.users().next().is_none());
+        assert_eq!(start(first, &credentials).unwrap().0.finish(messages[2].as_bytes()), None);
 
         let client = || ScramClient::start(hash, user, text("client_nonce").to_owned());
         let respond = |challenge: &str| client().0.respond(text("password"), challenge.as_bytes());
@@ -95,5 +97,25 @@ fn scram_has_the_messages_of_kafka_and_refuses_altered_ones() {
             assert_eq!([client().1, last], [first, messages[2]]);
             assert!(signature.is_in(messages[3].as_bytes()) && !signature.is_in(b"v="));
         }
+    }
+}
+
+#[test]
+fn scram_refuses_an_unknown_user_only_after_a_challenge_that_looks_real() {
+    for hash in [Hash::Sha256, Hash::Sha512] {
+        let salt_of = |user| {
+            let (client, first) = ScramClient::start(hash, user, "client".to_owned());
+            let started = ScramServer::start(hash, first.as_bytes(), &<_>::default(), "server");
+            let (server, challenge) = started.unwrap();
+            let (_, last) = client.respond("", challenge.as_bytes()).unwrap();
+            assert_eq!(server.finish(last.as_bytes()), None);
+            let salt = challenge.strip_prefix("r=clientserver,s=").unwrap();
+            BASE64_STANDARD.decode(salt.strip_suffix(",i=4096").unwrap()).unwrap()
+        };
+        let [first, again, other] = ["mallory", "mallory", "trudy"].map(salt_of);
+        assert!(first == again && first != other);
+        // Kafka's tools write 130 random bits in base 36.
+        let is_digit = |it: &u8| it.is_ascii_digit() || it.is_ascii_lowercase();
+        assert!((16..=26).contains(&first.len()) && first.iter().all(is_digit), "{first:?}");
     }
 }

@@ -206,13 +206,15 @@ async fn a_removed_acl_takes_effect_within_an_idle_fetch_session() {
 
     secured.remove_acls([1]);
     let denied = [(0, ErrorCode::TopicAuthorizationFailed.code())];
-    assert_eq!(fetcher.fetch(&[]).await.unwrap().errors(), denied);
+    let response = fetcher.fetch(&[]).await.unwrap();
+    assert_eq!((response.errors(), response.session_id), (denied.into(), 0));
     assert_eq!(secured.client().await.produce(&topic, 0, record()).await.unwrap(), (0, 0));
-    assert_eq!(fetcher.fetch(&[]).await.unwrap().errors(), denied);
+    let response = fetcher.fetch(&[(&topic, 0, 0)]).await.unwrap();
+    assert_eq!((response.errors(), response.session_id), (denied.into(), 0));
 
     secured.commit([read.into()]);
-    let response = fetcher.fetch(&[]).await.unwrap();
-    assert_eq!((response.session_id, response.partitions_with_records()), (session_id, vec![0]));
+    let response = fetcher.fetch(&[(&topic, 0, 0)]).await.unwrap();
+    assert_eq!((response.session_id != 0, response.partitions_with_records()), (true, vec![0]));
 }
 
 #[tokio::test]
