@@ -355,6 +355,9 @@ def with_files(run_scenario, kinds, options, program):
             run_scenario("refusals-diskless", refusals.of_diskless, transformers, start=holding)
     if is_example and JAVA in kinds and CONFLUENT in kinds:
         run_scenario("host-stored-groups", stored_groups.kills, start=stored_groups.Example)
+    if is_example and JAVA in kinds:
+        proxied = partial(late_requests.DelayingProxy, stored_groups.Example)
+        run_scenario("host-stored-groups-load", stored_groups.sync_during_load, start=proxied)
     if is_example and (consumers := [kind for kind in kinds if kind in pattern.LARGE_OR_QUOTED]):
         starts = {"diskless": partial(standalone.Example, "diskless"), "broker-layer": partial(broker_layer.Brokers, 1)}
         for name, start in starts.items():

@@ -80,6 +80,7 @@ DESCRIPTIONS: Descriptions = {
     "concurrent-sends": concurrent_sends.run_scenarios,
     "queued-transactions": queued_transactions.run_scenarios,
     "host-stored-groups": stored_groups.kills,
+    "host-stored-groups-load": stored_groups.sync_during_load,
     "host-broker-layer": broker_layer.copies,
     "host-broker-layer-descriptors": broker_layer.idle_connections,
     "check-broker-layer": "The same as `check`, on one broker of `examples/broker_layer` and on two.",

@@ -81,8 +81,11 @@ class DelayingProxy:
         """Holds back the next request of an API, which `cause` makes a client send."""
         self._delayed_api = api
         cause()
-        diskless.wait(f"a request of the API {api} is sent", lambda: bool(self._delayed))
+        diskless.wait(f"a request of the API {api} is sent", self.holds_request)
         return self._delayed.pop()
+
+    def holds_request(self) -> bool:
+        return bool(self._delayed)
 
     def forward(self, delayed: Delayed) -> bytes:
         """Delivers a request, and its response to the client. Returns that response."""
@@ -102,8 +105,10 @@ class DelayingProxy:
         while True:
             client, _ = self._listener.accept()
             # The broker gets the connections in the order in which the clients have opened them.
-            with suppress(OSError):
+            try:
                 threading.Thread(target=self._serve, args=(client, stored.connect(self.direct)), daemon=True).start()
+            except OSError:
+                client.close()
 
     def _serve(self, client: socket.socket, broker: socket.socket) -> None:
         broker.settimeout(COMMAND_SECONDS)

@@ -9,10 +9,12 @@ from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
+import stored
 from client import Failed
 from diskless import listen_port
-from hosts import directory
+from hosts import directory, frame
 from kinds import CONFLUENT, JAVA, WORK, Kind
+from late_requests import Delayed, DelayingProxy
 from launcher import Launcher
 from members import Group, Member
 from ports import connections, free_ports, responds
@@ -32,6 +34,9 @@ MAX_CONNECTIONS = 1000
 BAD_FRAMES = b"\x7f\xff\xff\xff", b"\0\0\0\0", b"\0\0\0\x08\x7f\0\0\0\0\0\0\0", b"\0\0\0\x0a\0\x0b\0\0\0\0\0\0\0\0"
 # Version 3, without any topic.
 PRODUCE = struct.pack(">ihhihhhii", 22, 0, 3, 0, -1, -1, 1, 1000, 0)
+SYNC_GROUP, LOAD_IN_PROGRESS = 14, 14
+# The offsets of these groups make a load last. It can still end before a request arrives, so restarts are repeated.
+OTHER_GROUPS, RESTARTS = 500, 20
 
 
 class Example:
@@ -200,3 +205,36 @@ def kills(report: Report, example: Example, launcher: Launcher) -> None:
     for name in ("groups", "topics"):
         report.check(f"it refuses to start without its file {name}", example.refuses_start_without(name))
     scenario.kill("at the end")
+
+
+def sync_during_load(report: Report, proxy: DelayingProxy, launcher: Launcher) -> None:
+    """Two Java consumers join a classic group on `examples/stored_groups`, one after the other. Each time a proxy holds
+    a `SyncGroup` back, and delivers it while the restarted broker loads its groups. No `poll` throws, and each
+    partition gets an owner.
+    """
+    stored.create(proxy.direct, TOPIC, partitions=4)
+    for number in range(OTHER_GROUPS):
+        stored.try_commit(proxy.direct, f"other-{number}", TOPIC, 0, -1, "m" * 4000)
+    group = launcher.group(JAVA, GROUP, configs={"classic": [*CONFIGS, "heartbeat.interval.ms=500"]})
+    for member in ("first", "second"):
+        group.join(TOPIC)
+        _deliver_during_load(proxy, proxy.delay(SYNC_GROUP, lambda: group.until(proxy.holds_request)))
+        is_balanced = group.until(lambda: group.is_balanced((TOPIC, 4)))
+        what = f"the {member} consumer goes through a load between its join and its sync without an exception"
+        report.check(what, is_balanced, group.describe())
+    for member in list(group.members):
+        group.leave(member)
+
+
+def _deliver_during_load(proxy: DelayingProxy, sync: Delayed) -> None:
+    for _ in range(RESTARTS):
+        sync.broker.close()
+        proxy.broker.kill_and_start()
+        sync.broker = stored.connect(proxy.direct)
+        sync.broker.sendall(sync.request)
+        response = frame(sync.broker)
+        # If a later request meets the load, this one has met it too.
+        if stored.try_commit(proxy.direct, "other-0", TOPIC, 0, -1) == LOAD_IN_PROGRESS:
+            sync.client.sendall(response)
+            return proxy.resume(sync)
+    raise Failed(f"none of {RESTARTS} loads has lasted until the SyncGroup")
