@@ -269,6 +269,32 @@ fn a_storage_that_overwrites_or_lists_nothing_is_refused() {
     }
 }
 
+/// The fence takes the name of a deleted write, a slow list misses all checkpoints, and a late copy of that
+/// deletion removes the fence before the probe of its create, or before that of its list.
+#[test]
+fn a_load_whose_stray_fence_is_deleted_starts_again_and_does_not_blame_the_storage() {
+    for completed_probes in [0, 1] {
+        let mut config = config();
+        config.checkpoint_writes = 5;
+        let mut old = Host::with_orders(config.clone());
+        let mut new = Host::unloaded(config, old.store.clone());
+        new.hold_writes();
+        new.poll();
+        (0..50).for_each(|offset| old.store_offset("g", "orders", offset));
+        let fence = new.created("journal/")[0].to_owned();
+        new.store = old.store;
+        new.holds = |_| true;
+        new.release_one(0);
+        let (list, _) = new.held.pop_front().unwrap();
+        new.broker.complete(list, StorageResponse::Names(Vec::new())).unwrap();
+        new.poll();
+        (0..completed_probes).for_each(|_| new.release_one(0));
+        new.store.remove(&fence).unwrap();
+        new.release();
+        assert_eq!(new.stored_offset("g", "orders", 0), 49);
+    }
+}
+
 /// A list need not have an object that is created or deleted while it runs. Here the running broker
 /// replaces all checkpoints during the lists that follow the fence.
 #[test]

@@ -198,7 +198,7 @@ impl Broker {
                 None => break,
             };
             match result {
-                Err(error @ BrokerError::Damaged { .. })
+                Err(error @ (BrokerError::Damaged { .. } | BrokerError::StorageUnfit { .. }))
                     if !matches!(load.step, Step::Explain(_)) =>
                 {
                     let request = StorageRequest::list(Kind::Checkpoint, 0);
