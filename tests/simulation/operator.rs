@@ -1,5 +1,5 @@
 //! How an operator repairs a cluster that makes no progress, following "When a quorum commits" in
-//! `docs/modules/kraft-operations.md`.
+//! `crates/quorum/docs/operations.md`.
 
 use crate::cluster::Cluster;
 use crate::disk::Disk;

@@ -1,4 +1,4 @@
-//! The memory that the broker keeps for what it stores, and for a connection. `docs/diskless.md` has these bounds.
+//! The memory that the broker keeps for what it stores, and for a connection. `crates/diskless/README.md` has these bounds.
 //!
 //! They have some room, since the sizes of types depend on the compiler and the features.
 

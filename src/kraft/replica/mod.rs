@@ -145,7 +145,7 @@ struct Context<'a> {
 ///
 /// # A host
 ///
-/// **Link the package `kafka-coordination-quorum`, as the repository's `docs/modules/kraft.md` shows.**
+/// **Link the package `kafka-coordination-quorum`, as the repository's `crates/quorum/docs/guide.md` shows.**
 /// For your own storage and transport, read `docs/modules/kraft-host.md`, which has the messages,
 /// snapshots, restarts and voter changes. This example shows only the life of a write, on
 /// the only voter of a quorum, with a log in memory. It stores nothing, so a crash loses all records.

@@ -1,4 +1,4 @@
-"""Runs the code blocks of docs/security.md and docs/cluster.md, with this cluster's addresses, ids and paths."""
+"""Runs the code blocks of crates/broker/docs/security.md and crates/broker/docs/cluster.md, with this cluster's addresses, ids and paths."""
 
 import os
 import re
@@ -141,13 +141,13 @@ def cluster_page(report: Report, cluster: ShapesCluster, page: Page) -> None:
 
 
 def docs(report: Report, cluster: ShapesCluster) -> None:
-    """Each code block of docs/cluster.md and docs/security.md runs as it is on the page, with the test's addresses, ids
+    """Each code block of crates/broker/docs/cluster.md and crates/broker/docs/security.md runs as it is on the page, with the test's addresses, ids
     and paths, and has its effect. A block that the scenario does not know fails it.
     """
     scripts = cluster.site.directory / "bin"
     java.write_tool_scripts(scripts)
     (scripts / "kafka-coordination-broker").symlink_to(cluster.program)
-    for name, follow in ("docs/security.md", security_page), ("docs/cluster.md", cluster_page):
+    for name, follow in ("crates/broker/docs/security.md", security_page), ("crates/broker/docs/cluster.md", cluster_page):
         page = Page(cluster, name)
         follow(report, cluster, page)
         report.check(f"each block of {name} has run", not page.unused, page.unused)

@@ -1,4 +1,4 @@
-"""A cluster of only Kafka brokers migrates to example brokers and back, under load, as docs/cluster.md describes."""
+"""A cluster of only Kafka brokers migrates to example brokers and back, under load, as crates/broker/docs/cluster.md describes."""
 
 import json
 

@@ -51,7 +51,7 @@ impl Broker {
     }
 
     /// Notes whether a follower has missed a tombstone or a marker. Ends the run at a gap that
-    /// `docs/cluster.md` states: a replica that copies a log from its start goes on under a leader
+    /// `crates/broker/docs/cluster.md` states: a replica that copies a log from its start goes on under a leader
     /// whose cleaner is far ahead of the first one's.
     pub(super) fn check_copy(&mut self, id: TopicIdPartition, cx: &mut Context) {
         let storage = self.disk.logs.get_mut(&id).unwrap();

@@ -91,13 +91,13 @@ impl Broker {
         storage.replace_batches(copied);
         self.replication.finish_refetch(refetch, log).unwrap();
         cx.coverage.reach(RareState::OvertakenLogReplaced);
-        // A gap that `docs/cluster.md` states.
+        // A gap that `crates/broker/docs/cluster.md` states.
         if has_missed_deletion(storage, cx.checker.log(id)) {
             cx.checker.end_without_violation();
         }
     }
 
-    /// Ends the run at a gap that `docs/cluster.md` states: a replica is elected before its log is
+    /// Ends the run at a gap that `crates/broker/docs/cluster.md` states: a replica is elected before its log is
     /// replaced, and serves deleted keys or aborted records, as Kafka's does.
     pub(super) fn check_elected_logs(&self, cx: &mut Context) {
         let mut leading = self.logs.iter().filter(|it| it.1.leader_epoch().is_some());

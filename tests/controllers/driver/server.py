@@ -33,7 +33,7 @@ MAX_CONNECTIONS, MAX_SPARE_CONNECTIONS = 500, 100
 CLIENTS = 250
 # The default of a shell on macOS.
 FEW_FILES = 256
-# The frames of `docs/modules/kraft-formats.md`.
+# The frames of `crates/quorum/docs/formats.md`.
 COMMAND, CREATED, REJECTED, UNKNOWN_OUTCOME = b"\xff\xff", b"\0created", b"\1", b"\2"
 
 
@@ -167,7 +167,7 @@ class Servers:
 
 
 def server(report: Report, program: Path, directory: Path) -> None:
-    """The first commands of docs/modules/kraft.md run. Then the example `kraft_server` elects a leader with too many
+    """The first commands of crates/quorum/docs/guide.md run. Then the example `kraft_server` elects a leader with too many
     connections, and 250 clients write through a kill of its leader. A disk hangs, a log cannot be written, clients
     crowd nodes that may open 256 files, all nodes are killed, a node joins, another one loses its records and joins
     again, `kafka-metadata-quorum` removes the leader, and the next one hangs. No acknowledged write is lost.
@@ -195,7 +195,7 @@ def server(report: Report, program: Path, directory: Path) -> None:
 
 def follow_guide(report: Report, program: Path, directory: Path) -> None:
     """Runs the guide's commands after their build, with free ports."""
-    block = (ROOT / "docs/modules/kraft.md").read_text().split("```sh\n")[1].split("```")[0]
+    block = (ROOT / "crates/quorum/docs/guide.md").read_text().split("```sh\n")[1].split("```")[0]
     script = block.partition("\n")[2].replace("target/debug/examples/kraft_server", str(program))
     addresses = [it.address for it in identities(range(3))]
     for number, address in enumerate(addresses, 1):

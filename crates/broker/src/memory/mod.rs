@@ -3,7 +3,7 @@
 //! Without a log directory, records and their indexes may use all of `--memory-bytes`, M. Every
 //! other kind of memory that clients can make the broker hold has its own limit: a fraction of M
 //! plus a constant. The limits are chosen so that the process stays within twice M plus 64 MiB.
-//! `docs/broker.md` has those that clients can meet. These are the others:
+//! `crates/broker/README.md` has those that clients can meet. These are the others:
 //!
 //! | what | limit | beyond it |
 //! | --- | --- | --- |

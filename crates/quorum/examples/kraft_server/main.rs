@@ -1,5 +1,5 @@
 //! A replicated set of topic names, and a tool for any quorum without a guard. The repository's
-//! `docs/modules/kraft.md` starts three nodes. Without arguments, the program lists its commands.
+//! `crates/quorum/docs/guide.md` starts three nodes. Without arguments, the program lists its commands.
 //!
 //! `cargo run -p kafka-coordination-quorum --example kraft_server`
 

@@ -1,5 +1,5 @@
 //! The frame in which a follower forwards its proposals to the leader, and the follower's side of it.
-//! `docs/modules/kraft-formats.md` has its bytes.
+//! `crates/quorum/docs/formats.md` has its bytes.
 
 use super::super::host::error::{Error, ErrorKind};
 use super::super::host::{Outcome, Result};

@@ -1,4 +1,4 @@
-//! The fields of `Status` for an operator, and the probes of `docs/modules/kraft.md`.
+//! The fields of `Status` for an operator, and the probes of `crates/quorum/docs/guide.md`.
 
 use crate::cluster::{Cluster, Result, SHORT, WAIT, commit, hanging_from, shut_down, wait_until};
 use kafka_coordination_quorum::{Node, Status};

@@ -243,7 +243,7 @@ async fn a_scrape_has_each_series_once_and_each_metric_of_the_docs() {
         }
     }
     assert_eq!(series.contains("process_open_fds"), cfg!(target_os = "linux"));
-    let rows = include_str!("../../../../../docs/metrics.md").lines();
+    let rows = include_str!("../../../docs/metrics.md").lines();
     for column in rows.filter_map(|row| row.split('|').nth(2)) {
         for quoted in column.split('`').skip(1).step_by(2) {
             assert!(names.contains(quoted.split('{').next().unwrap()), "{quoted}");
