@@ -2,8 +2,8 @@
 //! groups; and a change of a broker's rack.
 
 use criterion::Criterion;
-use kafka_coordination::group::Subscriptions;
 use kafka_coordination::metadata::ImageDelta;
+use kafka_coordination::topic_hash::Subscriptions;
 use std::hint::black_box;
 
 use crate::cluster::{add_topics, cluster, replicas, topic_id, topic_name};

@@ -3,7 +3,7 @@
 
 use criterion::Criterion;
 use kafka_coordination::Monotonic;
-use kafka_coordination::group::{GroupChange, GroupMetadata, MetadataHash, Subscriptions};
+use kafka_coordination::topic_hash::{GroupChange, GroupMetadata, MetadataHash, Subscriptions};
 use std::hint::black_box;
 
 use crate::cluster::{add_topics, cluster, topic_name};

@@ -1,8 +1,8 @@
 //! The hash of one topic with three replicas per partition.
 
 use criterion::Criterion;
-use kafka_coordination::group::{Subscriptions, TopicHasher};
 use kafka_coordination::metadata::{MetadataImage, TopicView};
+use kafka_coordination::topic_hash::{Subscriptions, TopicHasher};
 use std::hint::black_box;
 
 use crate::cluster::{add_topics, cluster, replicas, topic_id, topic_name};

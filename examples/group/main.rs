@@ -28,9 +28,10 @@ mod consumer;
 use assignor::RackAssignor;
 use consumer::Consumer;
 use kafka_coordination::group::{
-    GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput, GroupResponse, TopicHash,
+    GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput, GroupResponse,
 };
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+use kafka_coordination::topic_hash::TopicHash;
 use kafka_coordination::{Monotonic, SeededRandom, Timestamp, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! Groups with constant subscriptions, in a cluster that changes.
 
 use crate::allocations;
-use kafka_coordination::group::{
+use kafka_coordination::metadata::{ClusterImage, ImageDelta, TopicView};
+use kafka_coordination::topic_hash::{
     GroupChange, GroupMetadata, MetadataHash, Subscriptions, TopicHasher,
 };
-use kafka_coordination::metadata::{ClusterImage, ImageDelta, TopicView};
 use kafka_coordination::{Monotonic, TopicId};
 
 const TOPIC_COUNT: u32 = 100;

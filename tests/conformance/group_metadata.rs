@@ -6,11 +6,11 @@ use crate::image::{Image, Topic, replicas, topic_id};
 use crate::pins;
 use crate::runner::{Outcome, VectorSuite};
 use crate::value::optional_string;
-use kafka_coordination::group::{GroupChange, GroupUpdate, MetadataHash};
 use kafka_coordination::group_record::{
     AssignmentConfig, ConsumerGroupMetadataValue, ShareGroupMetadataValue,
     StreamsGroupMetadataValue,
 };
+use kafka_coordination::topic_hash::{GroupChange, GroupUpdate, MetadataHash};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -2,12 +2,12 @@
 //! subscriptions only as far as the vectors need.
 
 use crate::image::Image;
-use kafka_coordination::group::{
+use kafka_coordination::group_record::AssignmentConfig;
+use kafka_coordination::metadata::MetadataImage;
+use kafka_coordination::topic_hash::{
     GroupChange, GroupMetadata, GroupRegexes, GroupUpdate, MetadataHash, NewTopics, RegexRefresh,
     Subscriptions, TopicHash,
 };
-use kafka_coordination::group_record::AssignmentConfig;
-use kafka_coordination::metadata::MetadataImage;
 use kafka_coordination::{Monotonic, Timestamp};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

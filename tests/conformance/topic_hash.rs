@@ -3,8 +3,8 @@
 use crate::fields::{Fields, check_eq, integer};
 use crate::image::{Image, Topic, replicas, topic_id};
 use crate::runner::{Outcome, VectorSuite};
-use kafka_coordination::group::{MetadataHash, Subscriptions, TopicHash, TopicHasher};
 use kafka_coordination::metadata::MetadataImage;
+use kafka_coordination::topic_hash::{MetadataHash, Subscriptions, TopicHash, TopicHasher};
 use serde_json::Value;
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@ use crate::fields::{Fields, check_eq, integer};
 use crate::image::{Image, Topic, topic_id};
 use crate::runner::{Outcome, VectorSuite};
 use crate::value::columns;
-use kafka_coordination::group::{MetadataHash, TopicHash};
+use kafka_coordination::topic_hash::{MetadataHash, TopicHash};
 use std::collections::BTreeMap;
 
 /// Vectors of hash inputs with their hashes.

@@ -1,10 +1,10 @@
 //! A minimal group coordinator: a cluster, groups and their heartbeats.
 
-use kafka_coordination::group::{
+use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage};
+use kafka_coordination::topic_hash::{
     GroupChange, GroupMetadata, GroupUpdate, MetadataHash, REFRESH_INTERVAL_MS, Subscriptions,
     TopicHash,
 };
-use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage};
 use kafka_coordination::{Monotonic, TopicId};
 use std::collections::BTreeMap;
 

@@ -3,8 +3,10 @@
 use crate::coordinator::{Coordinator, ORDERS};
 use kafka_coordination::Monotonic;
 use kafka_coordination::TopicId;
-use kafka_coordination::group::{GroupChange, GroupMetadata, MetadataHash, TopicHash, TopicHasher};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, Partitions, TopicView};
+use kafka_coordination::topic_hash::{
+    GroupChange, GroupMetadata, MetadataHash, TopicHash, TopicHasher,
+};
 
 const NOW: Monotonic = Monotonic::from_millis(1_000);
 

@@ -1,8 +1,8 @@
 //! Topic and metadata hashes, compared with other plausible interpretations of KIP-1101.
 
 use kafka_coordination::TopicId;
-use kafka_coordination::group::{MetadataHash, TopicHash, TopicHasher};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
+use kafka_coordination::topic_hash::{MetadataHash, TopicHash, TopicHasher};
 
 const TOPIC_ID: TopicId = TopicId::from_u128(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
 
@@ -279,8 +279,8 @@ fn images_may_be_trait_objects() {
 #[cfg(feature = "std")]
 mod draft {
     use super::{TOPIC_ID, cluster, hash};
-    use kafka_coordination::group::DraftTopicHash;
     use kafka_coordination::metadata::TopicView;
+    use kafka_coordination::topic_hash::DraftTopicHash;
 
     fn draft_hash(replicas: &[&[i32]]) -> i64 {
         let partitions: Vec<Vec<i32>> = replicas.iter().map(|replicas| replicas.to_vec()).collect();

@@ -1,10 +1,10 @@
 //! Boundary values of numbers and strings.
 
 use kafka_coordination::TopicName;
-use kafka_coordination::group::{
+use kafka_coordination::metadata::{ClusterImage, Partitions, TopicView};
+use kafka_coordination::topic_hash::{
     GroupChange, GroupMetadata, GroupMetadataError, MetadataHash, Subscriptions, TopicHasher,
 };
-use kafka_coordination::metadata::{ClusterImage, Partitions, TopicView};
 use kafka_coordination::{Monotonic, TopicId};
 
 #[test]

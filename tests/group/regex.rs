@@ -1,7 +1,7 @@
 //! When the resolution of regular expressions is refreshed.
 
 use kafka_coordination::Timestamp;
-use kafka_coordination::group::{GroupRegexes, NewTopics, RegexRefresh, RegexRefreshError};
+use kafka_coordination::topic_hash::{GroupRegexes, NewTopics, RegexRefresh, RegexRefreshError};
 
 fn at_ms(ms: i64) -> Timestamp {
     Timestamp::from_millis(ms)

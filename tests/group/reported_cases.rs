@@ -2,8 +2,8 @@
 
 use crate::coordinator::{Coordinator, ORDERS, PAYMENTS};
 use kafka_coordination::TopicId;
-use kafka_coordination::group::{GroupChange, MetadataHash, TopicHash};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+use kafka_coordination::topic_hash::{GroupChange, MetadataHash, TopicHash};
 
 const ORDERS_HASH: i64 = 6_643_931_155_295_618_906;
 const ORDERS_METADATA_HASH: i64 = -6_423_155_369_827_150_768;

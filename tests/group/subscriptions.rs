@@ -1,8 +1,8 @@
 //! The index between groups and topics, and its export and import.
 
 use kafka_coordination::TopicName;
-use kafka_coordination::group::{GroupSubscription, Subscriptions, SubscriptionsError};
 use kafka_coordination::metadata::ClusterImage;
+use kafka_coordination::topic_hash::{GroupSubscription, Subscriptions, SubscriptionsError};
 use std::collections::BTreeSet;
 
 fn groups<'a>(subscriptions: &'a Subscriptions, topic: &str) -> BTreeSet<&'a str> {

@@ -4,8 +4,8 @@ use crate::choices::Choices;
 use crate::host_image::{HostImage, NAMES};
 use crate::seed::seed;
 use kafka_coordination::TopicId;
-use kafka_coordination::group::TopicHasher;
 use kafka_coordination::metadata::TopicView;
+use kafka_coordination::topic_hash::TopicHasher;
 use std::collections::HashMap;
 
 const RACKS: [&str; 4] = ["a", "ab", "", "\u{1f600}"];

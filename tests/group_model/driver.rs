@@ -2,10 +2,10 @@
 
 use crate::operation::{Operation, delta};
 use kafka_coordination::Monotonic;
-use kafka_coordination::group::{
+use kafka_coordination::metadata::ClusterImage;
+use kafka_coordination::topic_hash::{
     GroupChange, GroupMetadata, GroupUpdate, MetadataHash, Subscriptions,
 };
-use kafka_coordination::metadata::ClusterImage;
 use proptest::test_runner::TestCaseResult;
 use std::collections::{BTreeMap, BTreeSet};
 

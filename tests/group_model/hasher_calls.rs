@@ -4,7 +4,7 @@ use crate::choices::Choices;
 use crate::host_image::{HostImage, NAMES};
 use crate::reference;
 use crate::seed::exact_seeds;
-use kafka_coordination::group::{MetadataHash, TopicHash, TopicHasher};
+use kafka_coordination::topic_hash::{MetadataHash, TopicHash, TopicHasher};
 use std::collections::BTreeSet;
 
 /// Hashes some topics with one `ImageHasher`, which reads the rack of each of their brokers once.
@@ -57,7 +57,7 @@ fn topic_hashes_in_any_order_and_with_repetitions_give_the_reference_metadata_ha
 #[cfg(feature = "std")]
 #[test]
 fn the_draft_hash_of_any_topic_is_the_reference_hash() {
-    use kafka_coordination::group::DraftTopicHash;
+    use kafka_coordination::topic_hash::DraftTopicHash;
 
     for seed in exact_seeds(50) {
         let image = HostImage::random(&mut Choices::new(seed));

@@ -4,8 +4,8 @@
 use crate::operation::{change, delta};
 use crate::reference;
 use crate::seed::cases;
-use kafka_coordination::group::{MetadataHash, TopicHash, TopicHasher};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
+use kafka_coordination::topic_hash::{MetadataHash, TopicHash, TopicHasher};
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 

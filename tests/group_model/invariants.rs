@@ -25,10 +25,10 @@ use crate::operation::{GROUPS, TOPIC_NAMES, operations};
 use crate::reference;
 use crate::seed::cases;
 use kafka_coordination::TopicName;
-use kafka_coordination::group::{
+use kafka_coordination::metadata::MetadataImage;
+use kafka_coordination::topic_hash::{
     GroupChange, GroupMetadata, MetadataHash, REFRESH_INTERVAL_MS, Subscriptions,
 };
-use kafka_coordination::metadata::MetadataImage;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 

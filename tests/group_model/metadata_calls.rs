@@ -2,7 +2,7 @@
 
 use crate::reference::RESERVED_HASH;
 use kafka_coordination::Monotonic;
-use kafka_coordination::group::{
+use kafka_coordination::topic_hash::{
     GroupChange, GroupMetadata, GroupMetadataError, GroupMetadataState, GroupUpdate, MetadataHash,
     RefreshDeadline,
 };

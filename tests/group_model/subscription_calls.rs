@@ -6,7 +6,9 @@ use crate::host_image::{BROKERS, HostImage, NAMES};
 use crate::reference::{self, RESERVED_HASH, sort_names};
 use crate::seed::{cases, exact_seeds};
 use kafka_coordination::TopicName;
-use kafka_coordination::group::{GroupSubscription, Subscriptions, SubscriptionsError, TopicHash};
+use kafka_coordination::topic_hash::{
+    GroupSubscription, Subscriptions, SubscriptionsError, TopicHash,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 type Name = &'static str;

@@ -1,9 +1,10 @@
 //! Clients choose the keys of hash tables, so no default has a seed that they can know.
 
 use kafka_coordination::fetch::CacheConfig;
+use kafka_coordination::group::GroupConfig;
 use kafka_coordination::group::offsets::OffsetsConfig;
-use kafka_coordination::group::{GroupConfig, Subscriptions};
 use kafka_coordination::producer::{PartitionProducers, ProducerConfig, ProducerQueue};
+use kafka_coordination::topic_hash::Subscriptions;
 use kafka_coordination::topology::TopologyConfig;
 use kafka_coordination::transaction::TransactionConfig;
 use std::fmt::Debug;

@@ -18,8 +18,8 @@ fn every_field_of_a_stored_state_is_read() {
         assert_eq!(serde_json::to_value(state).unwrap(), stored);
     }
     check::<fetch::CacheState>(include_str!("states/fetch.json"));
-    check::<group::GroupMetadataState>(include_str!("states/group_metadata.json"));
-    check::<Vec<group::GroupSubscription>>(include_str!("states/group_subscriptions.json"));
+    check::<topic_hash::GroupMetadataState>(include_str!("states/group_metadata.json"));
+    check::<Vec<topic_hash::GroupSubscription>>(include_str!("states/group_subscriptions.json"));
     check::<producer::ExportedProducers>(include_str!("states/producer.json"));
     check::<topology::TopologyState>(include_str!("states/topology.json"));
     check::<Vec<topology::Operation>>(include_str!("states/topology_operations.json"));

@@ -10,13 +10,14 @@ use hashbrown::HashMap;
 
 use super::protocols::{Protocol, ProtocolCounts};
 use super::request::{ClassicGroupError, GroupProtocol, JoinGroup};
-use crate::group::counts::{Counts, DEBUG_CHECK_MAX_LEN};
+use crate::group::counts::Counts;
 use crate::group::heap::{self, HeapSize};
 use crate::group::inline_string::{ClientHost, ClientId};
 use crate::group::runtime::{MemberKey, Timer};
 use crate::request_id::RequestId;
 use crate::slab::{Named, NamedSlab};
 use crate::sort::sort;
+use crate::topic_hash::DEBUG_CHECK_MAX_LEN;
 
 /// A request that waits for its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,7 +16,7 @@ from kinds import HERE, WORK
 
 KAFKA, EXAMPLE = "Apache Kafka", "the example broker"
 # The document that lists the intended differences.
-KNOWN = HERE.parents[1] / "docs" / "broker.md"
+KNOWN = HERE.parents[1] / "crates" / "broker" / "README.md"
 
 
 def main():

@@ -2,11 +2,9 @@
 
 use super::{Consumer, Host, ORDERS, warnings};
 use kafka_coordination::group::offsets::{Caller, CommitOffsets, OffsetToCommit};
-use kafka_coordination::group::{
-    GroupChange, GroupConfig, GroupCoordinator, GroupMetadata, GroupResponse, MetadataHash,
-    Subscriptions,
-};
+use kafka_coordination::group::{GroupConfig, GroupCoordinator, GroupResponse};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+use kafka_coordination::topic_hash::{GroupChange, GroupMetadata, MetadataHash, Subscriptions};
 use kafka_coordination::{Monotonic, RequestId};
 
 #[test]

@@ -6,8 +6,8 @@ use crate::choices::Choices;
 use crate::host_image::{BROKERS, HostImage, NAMES, Topic};
 use crate::reference;
 use crate::seed::{cases, exact_seeds};
-use kafka_coordination::group::{GroupMetadata, MetadataHash};
 use kafka_coordination::metadata::MetadataImage;
+use kafka_coordination::topic_hash::{GroupMetadata, MetadataHash};
 use kafka_coordination::{Monotonic, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -12,12 +12,12 @@ use core::ops::Bound;
 
 use super::config::OffsetsConfig;
 use super::pages::{MetadataTable, Pages, Slot, TopicKey, committed_slot_mut};
-use crate::group::counts::DEBUG_CHECK_MAX_LEN;
 use crate::group::heap::{self, HeapSize};
 use crate::group::runtime::{UndoLog, Usage};
 use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue, PartitionFields, Text};
 use crate::slab::{Named, NamedSlab, SlabKey};
 use crate::time::Timestamp;
+use crate::topic_hash::DEBUG_CHECK_MAX_LEN;
 use undo_log::{ChangeKind, UndoEntry};
 
 /// Identifies a group id that the store has interned. The coordinator's group table has other keys.

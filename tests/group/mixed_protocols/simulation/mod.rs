@@ -21,12 +21,13 @@ use crate::mixed_protocols::snapshot::{Snapshot, groups};
 use crate::outage::{self, Outage};
 use kafka_coordination::group::{
     GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse, GroupWrite,
-    GroupWriteKind, MigrationPolicy, RegexRefresh,
+    GroupWriteKind, MigrationPolicy,
 };
 use kafka_coordination::group_record::{
     ConsumerGroupMetadataValue, ConsumerGroupTargetAssignmentMetadataValue, GroupRecord,
 };
 use kafka_coordination::metadata::{ClusterImage, MetadataImage};
+use kafka_coordination::topic_hash::RegexRefresh;
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId};
 use log::{Entry, Load};
 use metadata::Resolution;
