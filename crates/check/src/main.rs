@@ -1,4 +1,4 @@
-//! Checks a Kafka broker from the outside, as a client. `crates/check/README.md` is its manual.
+//! Checks a Kafka broker from the outside, as a client. The package's README is its manual.
 //!
 //! `checks` has the scenarios, `client` speaks the protocol for them, and `runner` runs them.
 

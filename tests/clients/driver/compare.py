@@ -34,7 +34,7 @@ def main():
         is_known = f"`{check}`" in known
         unknown += not is_known
         print(f"\n{scenario}, {check}{' (known)' if is_known else ''}\n  {KAFKA}: {theirs}\n  {EXAMPLE}: {ours}")
-    print(f"\n{unknown} differences that docs/{KNOWN.name} does not name")
+    print(f"\n{unknown} differences that {KNOWN.relative_to(HERE.parents[1])} does not name")
     return 1 if unknown else 0
 
 

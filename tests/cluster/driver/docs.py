@@ -1,4 +1,4 @@
-"""Runs the code blocks of crates/broker/docs/security.md and crates/broker/docs/cluster.md, with this cluster's addresses, ids and paths."""
+"""Runs the code blocks of the example broker's pages, with this cluster's addresses, ids and paths."""
 
 import os
 import re
@@ -22,7 +22,7 @@ OFFSETS = "__consumer_offsets"
 class Page:
     def __init__(self, cluster: ShapesCluster, name: str) -> None:
         self.name, self._directory = name, cluster.site.directory
-        text = (ROOT / name).read_text()
+        text = (ROOT / "crates/broker/docs" / name).read_text()
         self.unused: list[str] = re.findall(r"^```\w*\n(.*?)^```$", text, re.M | re.S)
         # What takes the place of each example value of the page.
         self.replacements: dict[str, object] = {}
@@ -141,13 +141,13 @@ def cluster_page(report: Report, cluster: ShapesCluster, page: Page) -> None:
 
 
 def docs(report: Report, cluster: ShapesCluster) -> None:
-    """Each code block of crates/broker/docs/cluster.md and crates/broker/docs/security.md runs as it is on the page, with the test's addresses, ids
-    and paths, and has its effect. A block that the scenario does not know fails it.
+    """Each code block of crates/broker/docs/cluster.md and crates/broker/docs/security.md runs as it is on the page,
+    with the test's addresses, ids and paths, and has its effect. A block that the scenario does not know fails it.
     """
     scripts = cluster.site.directory / "bin"
     java.write_tool_scripts(scripts)
     (scripts / "kafka-coordination-broker").symlink_to(cluster.program)
-    for name, follow in ("crates/broker/docs/security.md", security_page), ("crates/broker/docs/cluster.md", cluster_page):
+    for name, follow in ("security.md", security_page), ("cluster.md", cluster_page):
         page = Page(cluster, name)
         follow(report, cluster, page)
         report.check(f"each block of {name} has run", not page.unused, page.unused)

@@ -1,4 +1,7 @@
-"""A cluster of only Kafka brokers migrates to example brokers and back, under load, as crates/broker/docs/cluster.md describes."""
+"""A cluster of only Kafka brokers migrates to example brokers and back, under load.
+
+It follows crates/broker/docs/cluster.md.
+"""
 
 import json
 

@@ -117,11 +117,8 @@ fn a_run_prints_its_names_before_it_creates_any() {
     let mut child = child.stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
     let guides = lines.next().unwrap();
-    assert!(
-        Path::new(guides.split_once(" are in ").unwrap().1)
-            .join("crates/check/README.md")
-            .is_file()
-    );
+    let checkout = Path::new(guides.split_once(" are in ").unwrap().1);
+    assert!(checkout.join("docs/broker-layer.md").is_file());
     let names = lines.next().unwrap();
     let prefix = names.rsplit(' ').next().unwrap().trim_end_matches('*');
     (0..10).for_each(|_| printed.send(prefix.to_owned()).unwrap());
