@@ -8,6 +8,7 @@ use core::hash::{BuildHasher, Hash};
 use hashbrown::{HashMap, HashSet};
 
 /// A value that can estimate the heap memory that it keeps alive.
+#[cfg(feature = "coordinators")]
 pub(crate) trait HeapSize {
     /// Returns the heap bytes, without the size of the value itself. Shared memory counts in full.
     fn heap_size(&self) -> usize;
@@ -20,6 +21,7 @@ pub(crate) const fn allocation(bytes: usize) -> usize {
 }
 
 /// The memory of a `Bytes` of this length, with the reference count that a clone allocates.
+#[cfg(feature = "coordinators")]
 pub(crate) const fn bytes(len: usize) -> usize {
     if len == 0 { 0 } else { allocation(len) + 24 }
 }
@@ -35,21 +37,25 @@ pub(crate) const fn tree_entry<T>() -> usize {
 }
 
 /// The memory of a `BTreeMap` of this length. The map keeps its root when it becomes empty.
+#[cfg(feature = "coordinators")]
 pub(crate) const fn tree<T>(len: usize) -> usize {
     array::<T>(11) + len * tree_entry::<T>()
 }
 
 /// The memory of one entry of a large hash table, which is under half full after it has grown.
+#[cfg(feature = "coordinators")]
 pub(crate) const fn table_entry<T>() -> usize {
     (size_of::<T>() + 1) * 5 / 2
 }
 
 /// The memory of a queue of this length, whose capacity doubles when it is full.
+#[cfg(feature = "coordinators")]
 pub(crate) const fn queue<T>(len: usize) -> usize {
     2 * len * size_of::<T>()
 }
 
 /// The memory of a queue beyond what [`queue`] counts.
+#[cfg(feature = "coordinators")]
 pub(crate) fn spare<T>(items: &VecDeque<T>) -> usize {
     array::<T>(items.capacity()).saturating_sub(queue::<T>(items.len()))
 }

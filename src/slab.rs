@@ -79,6 +79,7 @@ impl<T> Slab<T> {
     }
 
     /// Reinserts a removed entry under its former key. Returns whether the key was free.
+    #[cfg(feature = "coordinators")]
     fn restore(&mut self, key: u32, entry: T) -> bool {
         let Some(position) = self.free_keys.iter().rposition(|&free| free == key) else {
             return false;
@@ -102,6 +103,7 @@ impl<T> Slab<T> {
     }
 
     /// The allocated bytes that no entry uses. O(1).
+    #[cfg(feature = "coordinators")]
     pub(crate) const fn spare_bytes(&self) -> usize {
         (self.slots.capacity() - self.slots.len() + self.free_keys.len()) * size_of::<Option<T>>()
             + self.free_keys.capacity() * size_of::<u32>()
@@ -134,6 +136,7 @@ fn hash_name(hasher: &FixedState, name: &[u8]) -> u64 {
 /// A typed key of a [`NamedSlab`]. `Tag` only keeps the keys of different tables apart.
 pub(crate) struct SlabKey<Tag>(u32, PhantomData<fn() -> Tag>);
 
+#[cfg(feature = "coordinators")]
 impl<Tag> SlabKey<Tag> {
     pub(crate) const MIN: Self = Self(u32::MIN, PhantomData);
     pub(crate) const MAX: Self = Self(u32::MAX, PhantomData);
@@ -222,21 +225,25 @@ impl<T: Named<N>, K: Copy + From<u32> + Into<u32>, N: AsRef<[u8]> + ?Sized> Name
     }
 
     /// The number of slots, including free slots, which is the cost of an iteration.
+    #[cfg(feature = "coordinators")]
     pub(crate) const fn slot_count(&self) -> usize {
         self.entries.slot_count()
     }
 
     /// The table's size in bytes, excluding the heap allocations of its entries. O(1).
+    #[cfg(feature = "coordinators")]
     pub(crate) fn table_bytes(&self) -> usize {
         self.used_bytes() + self.spare_bytes()
     }
 
     /// The part of [`table_bytes`](Self::table_bytes) that the entries use.
+    #[cfg(feature = "coordinators")]
     pub(crate) const fn used_bytes(&self) -> usize {
         self.len() * size_of::<Option<T>>()
     }
 
     /// The remaining memory of the table: unused slots, the free list and the hash index.
+    #[cfg(feature = "coordinators")]
     pub(crate) fn spare_bytes(&self) -> usize {
         self.entries.spare_bytes() + self.index.allocation_size()
     }
@@ -305,6 +312,7 @@ impl<T: Named<N>, K: Copy + From<u32> + Into<u32>, N: AsRef<[u8]> + ?Sized> Name
     }
 
     /// Reinserts a removed entry under its former key. Does nothing if the key is in use.
+    #[cfg(feature = "coordinators")]
     pub(crate) fn restore(&mut self, key: K, entry: T) {
         if self.entries.restore(key.into(), entry) {
             self.add_to_index(key.into());
@@ -317,6 +325,7 @@ impl<T: Named<N>, K: Copy + From<u32> + Into<u32>, N: AsRef<[u8]> + ?Sized> Name
     }
 
     /// Iterates over the keys and entries in key order.
+    #[cfg(feature = "coordinators")]
     pub(crate) fn iter_with_keys(&self) -> impl Iterator<Item = (K, &T)> {
         (0..)
             .zip(&self.entries.slots)

@@ -280,11 +280,13 @@ impl TopicNameError {
 }
 
 /// Whether a topic is one of Kafka's internal topics, which hold the coordinators' logs.
+#[cfg(feature = "coordinators")]
 pub(crate) fn is_internal(name: &str) -> bool {
     matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
 }
 
 /// Whether this is a legal topic name.
+#[cfg(feature = "coordinators")]
 pub(crate) fn is_valid_name(name: &str) -> bool {
     TopicName::validate(name).is_ok()
 }

@@ -3,9 +3,12 @@
 use alloc::vec::Vec;
 
 use super::batch_header::{BATCH_HEADER_SIZE, BatchHeader, Compression, set_length_and_crc};
+#[cfg(feature = "coordinators")]
 use super::reader::Reader;
 use super::record_batch::RecordBatchError;
-use super::writer::{put_varint, put_varlong};
+use super::writer::put_varint;
+#[cfg(feature = "coordinators")]
+use super::writer::put_varlong;
 
 /// The length that encodes null.
 const NULL_LENGTH: i32 = -1;
@@ -46,6 +49,7 @@ pub(crate) fn put_record(
 /// Writes a copy of a record with another timestamp delta. `record` follows its length, and may lack
 /// `missing_bytes` at its end, which the caller appends. Returns `None`, and writes nothing, if the
 /// record's size overflows an `i32`.
+#[cfg(feature = "coordinators")]
 #[inline]
 pub(crate) fn put_record_with_timestamp_delta(
     record: &[u8],

@@ -4,9 +4,10 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::fields::{put_compact_count, put_compact_string};
 use super::reader::{Malformed, Reader};
 use super::text::Text;
-use super::writer::{put_compact_count, put_compact_string, put_uvarint};
+use super::writer::put_uvarint;
 use crate::topic::TopicId;
 
 /// A type that is encoded as a field of a flexible record or message. A structure reads and writes

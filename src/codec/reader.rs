@@ -1,7 +1,5 @@
 //! Reading untrusted bytes.
 
-use core::str;
-
 /// A decoding error. Each format converts it into its own error type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(unnameable_types, reason = "used by the supertrait that seals `Element`")]
@@ -19,7 +17,7 @@ pub enum Malformed {
 /// A cursor over the unread bytes. Nothing is allocated, and every length is checked against the
 /// remaining bytes.
 #[derive(Clone, Copy, Debug)]
-#[allow(unnameable_types, reason = "used by the supertrait that seals `Element`")]
+#[allow(unnameable_types, unreachable_pub, reason = "used by the supertrait that seals `Element`")]
 pub struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -130,26 +128,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Converts a non-flexible length. Any negative length means null.
-    fn nullable_length(length: i64) -> Option<usize> {
+    pub(super) fn nullable_length(length: i64) -> Option<usize> {
         usize::try_from(length).ok()
-    }
-
-    /// Bytes with a 16-bit length prefix, or null.
-    pub(crate) fn nullable_string_bytes(
-        &mut self,
-        field: &'static str,
-    ) -> Result<Option<&'a [u8]>, Malformed> {
-        let length = self.int16(field)?;
-        Self::nullable_length(length.into()).map(|length| self.take(length, field)).transpose()
-    }
-
-    /// `COMPACT_NULLABLE_BYTES`.
-    pub(crate) fn compact_bytes(
-        &mut self,
-        field: &'static str,
-    ) -> Result<Option<&'a [u8]>, Malformed> {
-        let length = self.uvarint(field)?.checked_sub(1);
-        length.map(|length| self.take(length as usize, field)).transpose()
     }
 
     /// `NULLABLE_BYTES`.
@@ -158,32 +138,6 @@ impl<'a> Reader<'a> {
         field: &'static str,
     ) -> Result<Option<&'a [u8]>, Malformed> {
         self.count(1, field)?.map(|length| self.take(length, field)).transpose()
-    }
-
-    /// `NULLABLE_STRING`.
-    pub(crate) fn nullable_string(
-        &mut self,
-        field: &'static str,
-    ) -> Result<Option<&'a str>, Malformed> {
-        self.nullable_string_bytes(field)?.map(|bytes| decode_utf8(bytes, field)).transpose()
-    }
-
-    /// `STRING`.
-    pub(crate) fn string(&mut self, field: &'static str) -> Result<&'a str, Malformed> {
-        self.nullable_string(field)?.ok_or(Malformed::InvalidLength { field, length: -1 })
-    }
-
-    /// `COMPACT_NULLABLE_STRING`.
-    pub(crate) fn nullable_compact_string(
-        &mut self,
-        field: &'static str,
-    ) -> Result<Option<&'a str>, Malformed> {
-        self.compact_bytes(field)?.map(|bytes| decode_utf8(bytes, field)).transpose()
-    }
-
-    /// `COMPACT_STRING`.
-    pub(crate) fn compact_string(&mut self, field: &'static str) -> Result<&'a str, Malformed> {
-        self.nullable_compact_string(field)?.ok_or(Malformed::InvalidLength { field, length: -1 })
     }
 
     /// The number of elements of an `ARRAY`, or null. Each element takes at least
@@ -199,18 +153,7 @@ impl<'a> Reader<'a> {
             .transpose()
     }
 
-    /// The number of elements of a `COMPACT_ARRAY`, or null. Each element takes at least
-    /// `min_element_size` bytes.
-    pub(crate) fn compact_count(
-        &mut self,
-        min_element_size: usize,
-        field: &'static str,
-    ) -> Result<Option<usize>, Malformed> {
-        let count = self.uvarint(field)?.checked_sub(1);
-        count.map(|count| self.check_count(count as usize, min_element_size, field)).transpose()
-    }
-
-    fn check_count(
+    pub(super) fn check_count(
         &self,
         count: usize,
         min_element_size: usize,
@@ -248,8 +191,4 @@ impl<'a> Reader<'a> {
         }
         self.tagged_fields(|_, _| Ok(()))
     }
-}
-
-fn decode_utf8<'a>(bytes: &'a [u8], field: &'static str) -> Result<&'a str, Malformed> {
-    str::from_utf8(bytes).map_err(|_| Malformed::NotUtf8 { field })
 }

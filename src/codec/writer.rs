@@ -1,18 +1,15 @@
-//! Writing integers, strings and arrays.
+//! Writing integers, bytes and arrays.
 //!
-//! Strings and bytes are truncated to the maximum length that their prefix can encode. To avoid
-//! that, callers check the length first: an oversized string is rejected with [`TextTooLong`]
-//! before it is written.
+//! Bytes are truncated to the maximum length that their prefix can encode.
 
 use alloc::vec::Vec;
-use thiserror::Error;
 
-fn truncated(bytes: &[u8], max_len: usize) -> &[u8] {
+pub(super) fn truncated(bytes: &[u8], max_len: usize) -> &[u8] {
     bytes.get(..max_len).unwrap_or(bytes)
 }
 
 /// A length, saturated to 31 bits.
-fn saturated_length(length: usize) -> u32 {
+pub(super) fn saturated_length(length: usize) -> u32 {
     i32::try_from(length).unwrap_or(i32::MAX).cast_unsigned()
 }
 
@@ -44,6 +41,7 @@ pub(crate) fn put_varint(value: i32, out: &mut Vec<u8>) {
 }
 
 /// A zigzag varlong.
+#[cfg(any(feature = "codecs", feature = "coordinators"))]
 pub(crate) fn put_varlong(value: i64, out: &mut Vec<u8>) {
     for_each_varlong_byte(value, |byte| out.push(byte));
 }
@@ -96,54 +94,8 @@ impl<'a> VarlongWriter<'a> {
     }
 }
 
-/// `NULLABLE_STRING`: at most 32767 bytes.
-#[inline]
-pub(crate) fn put_string(string: Option<&[u8]>, out: &mut Vec<u8>) {
-    let Some(string) = string else { return out.extend_from_slice(&(-1_i16).to_be_bytes()) };
-    let string = truncated(string, i16::MAX as usize);
-    out.extend_from_slice(&i16::try_from(string.len()).unwrap_or(i16::MAX).to_be_bytes());
-    out.extend_from_slice(string);
-}
-
-/// A string has more bytes than its length prefix allows. Nothing was written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("{field} has {bytes} bytes, more than {}", i16::MAX)]
-#[non_exhaustive]
-#[doc(alias = "StringTooLong")]
-pub struct TextTooLong {
-    /// The name of the field.
-    pub field: &'static str,
-    /// The length of the string, in bytes.
-    pub bytes: usize,
-}
-
-/// Writes a `NULLABLE_STRING`. Fails, instead of truncating, if the string is too long.
-#[inline]
-pub(crate) fn try_put_string(
-    string: Option<&[u8]>,
-    field: &'static str,
-    out: &mut Vec<u8>,
-) -> Result<(), TextTooLong> {
-    check_string_len(string.unwrap_or_default(), field)?;
-    put_string(string, out);
-    Ok(())
-}
-
 /// The maximum length of a `STRING`, whose length prefix is an `INT16` (Java's `short`).
 pub(crate) const MAX_STRING_LEN: usize = i16::MAX as usize;
-
-/// Checks that a string fits into a `STRING`.
-///
-/// # Errors
-/// [`TextTooLong`].
-#[inline]
-pub(crate) const fn check_string_len(
-    string: &[u8],
-    field: &'static str,
-) -> Result<(), TextTooLong> {
-    let bytes = string.len();
-    if bytes > MAX_STRING_LEN { Err(TextTooLong { field, bytes }) } else { Ok(()) }
-}
 
 /// `NULLABLE_BYTES`.
 #[inline]
@@ -158,52 +110,6 @@ pub(crate) fn put_bytes(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
 #[inline]
 pub(crate) fn put_count(count: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(&saturated_length(count).to_be_bytes());
-}
-
-/// The number of elements of a `COMPACT_ARRAY`, or null.
-#[inline]
-pub(crate) fn put_compact_count(count: Option<usize>, out: &mut Vec<u8>) {
-    put_uvarint(count.map_or(0, |count| saturated_length(count) + 1), out);
-}
-
-/// `COMPACT_NULLABLE_BYTES`.
-#[inline]
-pub(crate) fn put_compact_bytes(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
-    let bytes = bytes.map(|bytes| truncated(bytes, i32::MAX as usize));
-    put_compact_count(bytes.map(<[u8]>::len), out);
-    out.extend_from_slice(bytes.unwrap_or_default());
-}
-
-/// `COMPACT_NULLABLE_STRING`.
-#[inline]
-pub(crate) fn put_compact_string(string: Option<&str>, out: &mut Vec<u8>) {
-    put_compact_bytes(string.map(str::as_bytes), out);
-}
-
-/// A tagged field.
-#[inline]
-pub(crate) fn put_tagged_field(tag: u32, field: &[u8], out: &mut Vec<u8>) {
-    if let (Ok(tag @ ..0x80), Ok(size @ ..0x80)) = (u8::try_from(tag), u8::try_from(field.len())) {
-        out.extend_from_slice(&[tag, size]);
-    } else {
-        put_uvarint(tag, out);
-        put_uvarint(saturated_length(field.len()), out);
-    }
-    out.extend_from_slice(field);
-}
-
-/// Writes a tagged field whose size is not known in advance. `field` appends the value, and the
-/// size is then inserted before the value.
-pub(crate) fn put_tagged_field_with(tag: u32, out: &mut Vec<u8>, field: impl FnOnce(&mut Vec<u8>)) {
-    put_uvarint(tag, out);
-    let start = out.len();
-    field(out);
-    let end = out.len();
-    put_uvarint(saturated_length(end - start), out);
-    let varint_len = out.len() - end;
-    if let Some(field) = out.get_mut(start..) {
-        field.rotate_right(varint_len);
-    }
 }
 
 /// A buffer of exactly `N` bytes, written field by field. Nothing is allocated.

@@ -45,6 +45,7 @@ pub(super) fn sort_transactions(ongoing: &mut [OngoingTransaction]) -> Option<i6
 
 impl ProducerStates {
     /// Appends the rows of all producers to `out`, by ascending id.
+    #[cfg(feature = "coordinators")]
     pub(crate) fn put_rows(&self, out: &mut Vec<u8>) {
         self.put_rows_of(self.table.sorted_slots().into_iter(), out);
     }
@@ -64,6 +65,7 @@ impl ProducerStates {
 
     /// Replaces the producers by those of the rows, in a log that ends at `end_offset`. If a row is
     /// wrong, the result is `None`, and nothing has changed.
+    #[cfg(feature = "coordinators")]
     pub(crate) fn restore_rows(&mut self, reader: &mut Reader<'_>, end_offset: i64) -> Option<()> {
         self.restore(self.read_rows(reader, end_offset, |stored| stored)?);
         self.mark_restored();
