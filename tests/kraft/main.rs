@@ -14,6 +14,8 @@
 //! | invariants under random input | `voter_invariants`, `leader_invariants`, `change_invariants`, `upgrade_invariants`, `any_input` |
 //! | comparisons with a model | `voter_set_model`, `control_log_model`, `change_model` |
 //!
+//! The tests of a replica need the feature `raft`.
+//!
 //! The vectors of the `conformance` test program compare the crate with Kafka, and are not repeated
 //! here. Names such as `testLeaderGracefulShutdown` refer to Kafka's own tests.
 
@@ -29,60 +31,94 @@
 
 #[path = "../support/events.rs"]
 mod events;
+#[cfg(feature = "raft")]
 #[path = "../support/replica.rs"]
 mod host;
+#[cfg(feature = "raft")]
 #[path = "../support/random.rs"]
 mod random;
 
 mod adding_voters;
+#[cfg(feature = "raft")]
 mod administration;
+#[cfg(feature = "raft")]
 mod any_input;
+#[cfg(feature = "raft")]
 mod appends;
+#[cfg(feature = "raft")]
 mod auto_join_and_update;
 mod change_invariants;
 mod change_model;
 mod choices;
 mod control_log;
 mod control_log_model;
+#[cfg(feature = "raft")]
 mod damage;
+#[cfg(feature = "raft")]
 mod elections;
+#[cfg(feature = "raft")]
 mod epoch_limit;
+#[cfg(feature = "raft")]
 mod fetches;
+#[cfg(feature = "raft")]
 mod follower;
+#[cfg(feature = "raft")]
 mod format;
 mod guide;
+#[cfg(feature = "raft")]
 mod invalid_messages;
+#[cfg(feature = "raft")]
 mod lasting_failures;
 mod leader_invariants;
+#[cfg(feature = "raft")]
 mod leader_search;
 mod leader_state;
+#[cfg(feature = "raft")]
 mod leadership;
+#[cfg(feature = "raft")]
 mod log_index;
+#[cfg(feature = "raft")]
 mod mistakes;
+#[cfg(feature = "raft")]
 mod monitoring;
 mod new_leaders;
 mod nodes;
+#[cfg(feature = "raft")]
 mod operations;
+#[cfg(feature = "raft")]
 mod peer_errors;
+#[cfg(feature = "raft")]
 mod peer_requests;
+#[cfg(feature = "raft")]
 mod peers;
 mod quorum;
+#[cfg(feature = "raft")]
 mod quorum_state;
 #[cfg(feature = "std")]
 mod records;
+#[cfg(feature = "raft")]
 mod recovery;
 mod rejected_changes;
+#[cfg(feature = "raft")]
 mod removed_voters;
 mod removing_voters;
+#[cfg(feature = "raft")]
 mod replica_changes;
+#[cfg(feature = "raft")]
 mod requests;
+#[cfg(feature = "raft")]
 mod resignation;
 #[path = "../support/seed.rs"]
 mod seed;
+#[cfg(feature = "raft")]
 mod snapshots;
+#[cfg(feature = "raft")]
 mod stale_results;
+#[cfg(feature = "raft")]
 mod stalls;
+#[cfg(feature = "raft")]
 mod startup;
+#[cfg(feature = "raft")]
 mod state_machine;
 mod updating_voters;
 mod upgrade;
@@ -90,7 +126,10 @@ mod upgrade_invariants;
 mod voter_invariants;
 mod voter_set_model;
 mod voters;
+#[cfg(feature = "raft")]
 mod votes;
+#[cfg(feature = "raft")]
 mod wrong_calls;
 mod wrong_reports;
+#[cfg(feature = "raft")]
 mod zero_timeouts;

@@ -2,18 +2,23 @@
 
 use crate::nodes::{key, voters};
 use kafka_coordination::Timestamp;
+#[cfg(feature = "raft")]
 use kafka_coordination::kraft::format::DynamicVoters;
 use kafka_coordination::kraft::log::{
     BatchError, ControlBatch, ControlMessage, ControlRecord, ControlRecordType, EncodeError,
     InvalidControlRecord, LeaderChange, LeaderChangeMessage, MetadataBatches,
     MetadataSnapshotError, RecordEndpoint, RecordError, RecordVoter, SnapshotHeader,
-    SnapshotReader, VotersRecord, encode_control_batch, encode_data_batch, encode_log_batch,
-    encode_snapshot_footer, encode_snapshot_header, encode_voters,
+    SnapshotReader, VotersRecord, encode_control_batch, encode_data_batch, encode_snapshot_footer,
+    encode_snapshot_header, encode_voters,
 };
-use kafka_coordination::kraft::message::{BatchContent, LogBatch};
 use kafka_coordination::kraft::voters::{
     BlankListenerName, Endpoint, Endpoints, KRaftVersion, ListenerName, ReplicaKey,
     SupportedVersions, UnknownKRaftVersion, VoterNode, VoterSet,
+};
+#[cfg(feature = "raft")]
+use kafka_coordination::kraft::{
+    log::encode_log_batch,
+    message::{BatchContent, LogBatch},
 };
 use proptest::prelude::*;
 
@@ -450,10 +455,13 @@ fn a_failed_encode_leaves_the_buffer_unchanged() {
     assert_eq!(overflowing, Err(EncodeError::Offsets { base_offset: i64::MAX, count: 2 }));
     let empty = encode_control_batch(3, 1, now, &[], &mut out);
     assert_eq!(empty, Err(EncodeError::Offsets { base_offset: 3, count: 0 }));
-    let content = BatchContent::Control(two_records.to_vec());
-    let one_offset = LogBatch { base_offset: 5, last_offset: 5, epoch: 1, content };
-    let mismatched = encode_log_batch(&one_offset, now, &mut out);
-    assert_eq!(mismatched, Err(EncodeError::Offsets { base_offset: 5, count: 2 }));
+    #[cfg(feature = "raft")]
+    {
+        let content = BatchContent::Control(two_records.to_vec());
+        let one_offset = LogBatch { base_offset: 5, last_offset: 5, epoch: 1, content };
+        let mismatched = encode_log_batch(&one_offset, now, &mut out);
+        assert_eq!(mismatched, Err(EncodeError::Offsets { base_offset: 5, count: 2 }));
+    }
     assert_eq!(out, [7]);
     // A rejected record leaves the batch unchanged.
     let mut batch = ControlBatch::new(i64::MAX, 1, now, &mut out);
@@ -464,6 +472,7 @@ fn a_failed_encode_leaves_the_buffer_unchanged() {
     assert_eq!((read.base_offset, read.last_offset), (i64::MAX, i64::MAX));
 }
 
+#[cfg(feature = "raft")]
 #[test]
 fn an_ipv6_host_is_formatted_as_in_java() {
     let parsed: DynamicVoters = "1@[::ffff:1.2.3.4]:1:AAAAAAAAAAcAAAAAAAAAZQ,\

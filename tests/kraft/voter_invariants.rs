@@ -3,13 +3,11 @@
 use crate::nodes::{key_with_directory, voters};
 use crate::seed::cases;
 use kafka_coordination::Timestamp;
-use kafka_coordination::kraft::format::{DynamicVoter, DynamicVoters};
 use kafka_coordination::kraft::log::{
     ControlLog, ControlRecord, LogHistory, NextRead, OffsetAndEpoch, VotersRecord,
 };
 use kafka_coordination::kraft::voters::{
-    DirectoryId, Endpoint, Endpoints, KRaftVersion, ReplicaKey, SupportedVersions, VoterNode,
-    VoterSet,
+    Endpoint, Endpoints, KRaftVersion, ReplicaKey, SupportedVersions, VoterNode, VoterSet,
 };
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -116,12 +114,15 @@ proptest! {
         prop_assert_eq!(set.is_only_voter(&key), set.len() == 1 && set.is_voter(&key));
     }
 
+    #[cfg(feature = "raft")]
     #[test]
     fn initial_voters_round_trip_through_their_string(
         entries in prop::collection::btree_map(
             any::<u16>(), ("[a-z0-9:.-]{0,12}", 1..=u16::MAX, 1..u128::MAX), 1..5,
         ),
     ) {
+        use kafka_coordination::kraft::format::{DynamicVoter, DynamicVoters};
+        use kafka_coordination::kraft::voters::DirectoryId;
         let voter = |(id, (host, port, directory)): (u16, (String, u16, u128))| {
             let directory_id = DirectoryId::from_u128(directory).unwrap();
             DynamicVoter::new(id.into(), host, port, directory_id).unwrap()

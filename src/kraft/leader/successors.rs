@@ -40,6 +40,7 @@ impl Leader {
 /// };
 /// assert_eq!([5, 3, 8, 4].map(wait), [0, 250, 500, 1_000]);
 /// ```
+#[cfg(feature = "raft")]
 #[doc(alias = "endEpochElectionBackoff")]
 pub fn end_quorum_backoff_ms(
     local: ReplicaKey,
@@ -67,7 +68,7 @@ pub fn end_quorum_backoff_ms(
     i64::try_from(wait).unwrap_or(i64::MAX)
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "raft"))]
 mod tests {
     use super::end_quorum_backoff_ms;
     use crate::kraft::voters::ReplicaKey;

@@ -8,7 +8,6 @@ use crate::codec::{
     BATCH_HEADER_SIZE, BatchHeader, MAGIC, Malformed, Reader, RecordBatchError, checksums,
     put_record, set_length_and_crc, split_first_batch,
 };
-use crate::kraft::message::{BatchContent, LogBatch};
 use crate::time::Timestamp;
 use alloc::vec::Vec;
 use thiserror::Error;
@@ -312,44 +311,6 @@ pub fn encode_data_batch<V: AsRef<[u8]>>(
         }
         batch.finish()
     })
-}
-
-/// Appends a batch of the metadata log to `out`. Data and control records are encoded as a Kafka
-/// leader encodes them, with this timestamp and without compression. A batch that was fetched from
-/// the leader is copied unchanged. O(bytes).
-///
-/// # Errors
-/// [`EncodeError`] if the batch is too large or empty, or its record count does not match its
-/// offset range. Nothing is appended then.
-pub fn encode_log_batch(
-    batch: &LogBatch,
-    timestamp: Timestamp,
-    out: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let &LogBatch { base_offset, epoch, .. } = batch;
-    match &batch.content {
-        BatchContent::Encoded { bytes, .. } => {
-            out.extend_from_slice(bytes);
-            Ok(())
-        }
-        BatchContent::Control(records) => {
-            check_offsets(batch, records.len())?;
-            encode_control_batch(base_offset, epoch, timestamp, records, out)
-        }
-        BatchContent::Records(values) => {
-            check_offsets(batch, values.len())?;
-            encode_data_batch(base_offset, epoch, timestamp, values, out)
-        }
-    }
-}
-
-fn check_offsets(batch: &LogBatch, count: usize) -> Result<(), EncodeError> {
-    let &LogBatch { base_offset, last_offset, .. } = batch;
-    let offset_count = last_offset.checked_sub(base_offset).and_then(|delta| delta.checked_add(1));
-    if i64::try_from(count).ok() == offset_count {
-        return Ok(());
-    }
-    Err(EncodeError::Offsets { base_offset, count })
 }
 
 /// Why bytes are not a valid batch of the metadata log.

@@ -1,20 +1,26 @@
-//! The metadata log: its index, the state that its control records define, and their serialisation.
+//! The control records of the metadata log: the state that they define, and their serialisation.
 //!
 //! | | |
 //! | --- | --- |
-//! | [`LogIndex`] | the log's start and end offsets, epochs, snapshots and high watermark |
 //! | [`ControlLog`] | the history of the voter set and of `kraft.version` in the log |
 //! | [`ControlRecord`] | one control record |
-//! | [`encode_log_batch`], [`decode_log_batches`] | encoding and decoding of batches, byte-identical to Kafka's |
+//! | [`encode_control_batch`], [`encode_data_batch`], [`MetadataBatches`] | encoding and decoding of batches, byte-identical to Kafka's |
 //! | [`encode_snapshot_header`], [`encode_snapshot_footer`], [`SnapshotReader`] | encoding and decoding of snapshots |
 //! | [`ControlMessage`], [`VotersRecord`] and others | control records as decoded, valid or not |
+#![cfg_attr(
+    feature = "raft",
+    doc = "| [`LogIndex`] | the start and end offsets, epochs, snapshots and high watermark of a replica's log |
+| [`encode_log_batch`], [`decode_log_batches`] | encoding and decoding of the batches that a replica appends |"
+)]
 
 mod batch;
 mod control_log;
 mod control_message;
 mod control_record;
-mod decode;
 mod history;
+#[cfg(feature = "raft")]
+mod log_batch;
+#[cfg(feature = "raft")]
 mod log_index;
 mod record_error;
 mod snapshot;
@@ -25,7 +31,6 @@ pub use crate::leader_epoch::OffsetAndEpoch;
 pub use batch::ControlBatch;
 pub use batch::{
     BatchError, MetadataBatch, MetadataBatches, encode_control_batch, encode_data_batch,
-    encode_log_batch,
 };
 pub use control_log::{
     ControlLog, ControlLogError, EpochStartError, LogVoters, NextRead, NotReadError,
@@ -37,10 +42,14 @@ pub use control_record::{
     ControlMessage, ControlRecord, ControlRecordType, InvalidControlRecord, LeaderChange,
     SnapshotHeader,
 };
-pub use decode::decode_log_batches;
 pub use history::HistoryError;
 #[doc(hidden)]
 pub use history::{LogHistory, VoterHistory};
+#[cfg(feature = "raft")]
+#[cfg_attr(docsrs, doc(cfg(feature = "raft")))]
+pub use log_batch::{decode_log_batches, encode_log_batch};
+#[cfg(feature = "raft")]
+#[cfg_attr(docsrs, doc(cfg(feature = "raft")))]
 pub use log_index::{BelowHighWatermark, LogIndex, LogPosition};
 pub use record_error::{EncodeError, RecordError};
 pub use snapshot::{

@@ -1,14 +1,56 @@
-//! From stored bytes to a [`LogBatch`], and from a batch to the values of its records.
+//! The encoding and decoding of a [`LogBatch`], and the values of its records.
 
-use super::batch::{BatchError, MetadataBatch, MetadataBatches};
+use super::batch::{
+    BatchError, MetadataBatch, MetadataBatches, encode_control_batch, encode_data_batch,
+};
 use super::control_record::{ControlMessage, ControlRecord};
+use super::record_error::EncodeError;
 use crate::codec::RecordBatch;
 use crate::kraft::message::{BatchContent, LogBatch};
+use crate::time::Timestamp;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
+/// Appends a batch of the metadata log to `out`. Data and control records are encoded as a Kafka
+/// leader encodes them, with this timestamp and without compression. A batch that was fetched from
+/// the leader is copied unchanged. O(bytes).
+///
+/// # Errors
+/// [`EncodeError`] if the batch is too large or empty, or its record count does not match its
+/// offset range. Nothing is appended then.
+pub fn encode_log_batch(
+    batch: &LogBatch,
+    timestamp: Timestamp,
+    out: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let &LogBatch { base_offset, epoch, .. } = batch;
+    match &batch.content {
+        BatchContent::Encoded { bytes, .. } => {
+            out.extend_from_slice(bytes);
+            Ok(())
+        }
+        BatchContent::Control(records) => {
+            check_offsets(batch, records.len())?;
+            encode_control_batch(base_offset, epoch, timestamp, records, out)
+        }
+        BatchContent::Records(values) => {
+            check_offsets(batch, values.len())?;
+            encode_data_batch(base_offset, epoch, timestamp, values, out)
+        }
+    }
+}
+
+fn check_offsets(batch: &LogBatch, count: usize) -> Result<(), EncodeError> {
+    let &LogBatch { base_offset, last_offset, .. } = batch;
+    let offset_count = last_offset.checked_sub(base_offset).and_then(|delta| delta.checked_add(1));
+    if i64::try_from(count).ok() == offset_count {
+        return Ok(());
+    }
+    Err(EncodeError::Offsets { base_offset, count })
+}
+
 /// Splits bytes of a log or of a snapshot into batches, and verifies their checksums. It is the
-/// inverse of [`encode_log_batch`](super::encode_log_batch).
+/// inverse of [`encode_log_batch`].
 ///
 /// Each batch is [`BatchContent::Encoded`]. Its `bytes` give its length, and share the buffer of the
 /// input. The checksum covers neither the base offset nor the epoch.
