@@ -103,7 +103,7 @@ impl<T> Slab<T> {
     }
 
     /// The allocated bytes that no entry uses. O(1).
-    #[cfg(feature = "coordinators")]
+    #[cfg(any(feature = "coordinators", test))]
     pub(crate) const fn spare_bytes(&self) -> usize {
         (self.slots.capacity() - self.slots.len() + self.free_keys.len()) * size_of::<Option<T>>()
             + self.free_keys.capacity() * size_of::<u32>()
@@ -350,11 +350,13 @@ mod tests {
         }
     }
 
+    fn insert(slab: &mut NamedSlab<String>, name: &str) -> u32 {
+        slab.find_or_insert(name, || name.into())
+    }
+
     #[test]
     fn keys_are_stable_and_are_reused() {
         let mut slab = NamedSlab::new(3);
-        let insert =
-            |slab: &mut NamedSlab<String>, name: &str| slab.find_or_insert(name, || name.into());
         let names: Vec<String> = (0..100).map(|index| format!("name {index}")).collect();
         for (key, name) in (0..).zip(&names) {
             assert_eq!(insert(&mut slab, name), key);
@@ -372,7 +374,15 @@ mod tests {
             slab.iter_mut().nth(7).map(|(key, name)| (key, name.as_str())),
             Some((7, "another"))
         );
+    }
 
+    #[cfg(feature = "coordinators")]
+    #[test]
+    fn an_entry_is_restored_only_under_a_free_key() {
+        let mut slab = NamedSlab::new(0);
+        for index in 0..8 {
+            insert(&mut slab, &format!("name {index}"));
+        }
         let (first, second) = (slab.remove(3), slab.remove(5));
         slab.restore(3, first.unwrap());
         slab.restore(3, second.unwrap());

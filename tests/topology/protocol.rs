@@ -1,10 +1,11 @@
 //! The values that a host copies into Kafka's responses and records.
 
 use kafka_coordination::ErrorCode;
+#[cfg(feature = "coordinators")]
 use kafka_coordination::group_record::StreamsGroupMetadataValue;
-use kafka_coordination::topology::{
-    Belief, DescriptionStatus, PushError, StoredEpoch, TopologyEpoch,
-};
+#[cfg(feature = "coordinators")]
+use kafka_coordination::topology::{Belief, StoredEpoch, TopologyEpoch};
+use kafka_coordination::topology::{DescriptionStatus, PushError};
 
 #[test]
 fn description_statuses_have_kafkas_codes_and_names() {
@@ -32,6 +33,7 @@ fn a_failed_push_has_a_message_unless_the_plugin_gave_none_or_a_write_failed() {
     }
 }
 
+#[cfg(feature = "coordinators")]
 #[test]
 fn the_epochs_are_two_fields_of_the_metadata_record() {
     let record = |stored, failed| StreamsGroupMetadataValue {
