@@ -3,7 +3,7 @@
 //!
 //! Each run crashes the coordinator before a different effect. The next coordinator loads the log,
 //! the producer retries, and a `read_committed` consumer finds all three records:
-//! `cargo run -p kafka-coordination-tour --bin transaction`.
+//! `cargo run -p kafka-coordination --features coordinators --example transaction`.
 //!
 //! This is the lower level. A broker with transactions follows `docs/broker-layer.md` instead.
 //! No group coordinator takes part. `examples/broker_layer` commits offsets in transactions.

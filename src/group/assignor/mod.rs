@@ -31,7 +31,7 @@
 //! ```
 //!
 //! As in Kafka, both ignore racks. An assignor of the host's can follow them with
-//! [`Assignor::assign_with_racks`], as the one in `examples/group` does.
+//! [`Assignor::assign_with_racks`].
 //!
 //! # Order
 //!
