@@ -107,9 +107,8 @@
 //!
 //! The group's record stores the epochs that the [topology manager](crate::topology) maintains
 //! (KIP-1331). The [`broker`](crate::broker) layer connects it to the coordinator. A host that does
-//! so itself declares its [plugin](StreamsConfig::with_description_plugin), and copies the code of the
-//! guide `docs/modules/topology.md` in the crate's source. That passes a reference to the coordinator
-//! as the manager's [`Groups`](crate::topology::Groups), and calls
+//! so itself declares its [plugin](StreamsConfig::with_description_plugin). It passes a reference to
+//! the coordinator as the manager's [`Groups`](crate::topology::Groups), and calls
 //! [`write_description_epochs`](super::GroupCoordinator::write_description_epochs) and
 //! [`poll_description_event`](super::GroupCoordinator::poll_description_event).
 //!

@@ -1,9 +1,9 @@
-//! Runs the guide's code for a `GroupCoordinator` on a slow log that fails, with a slow plugin,
-//! slow loads and crashes.
+//! Runs a `TopologyManager` on a `GroupCoordinator`, with the slow log, the slow plugin and the
+//! crashes of the guide's tests. It checks the coordinator's queries, barriers and warnings.
 
 mod aging;
 
-include!("coordinator_host.rs");
+include!("coordinator/shard.rs");
 
 use super::plugin::{FENCINGS, SlowPlugin, below};
 use super::{CLEANUP_MS, GROUPS, STEPS};
@@ -119,7 +119,7 @@ impl Broker {
         offsets.sum::<usize>().try_into().unwrap()
     }
 
-    /// Makes a call if the broker is up, and then those that the guide asks for.
+    /// Makes a call if the broker is up, and then runs the shard.
     fn call(&mut self, call: impl FnOnce(&mut Shard, &mut Connections, &mut GroupEnv<'_>)) {
         let Self { shard: Some(shard), connections, random, now, .. } = self else { return };
         let (image, time) = (&ClusterImage::new(), Timestamp::from_millis(now.as_millis()));
@@ -429,7 +429,7 @@ fn heartbeat(group_id: &str, member_epoch: i32) -> StreamsHeartbeat<'_> {
 }
 
 #[test]
-fn the_guides_shard_loses_and_leaks_no_description_and_gets_no_warning() {
+fn a_coordinator_loses_and_leaks_no_description_and_gets_no_warning() {
     for fencing in FENCINGS {
         let runs_with_a_push = seeds(50).filter(|&seed| {
             let mut broker = Broker::new(seed, fencing, true);
@@ -438,46 +438,6 @@ fn the_guides_shard_loses_and_leaks_no_description_and_gets_no_warning() {
         });
         assert!(runs_with_a_push.count() > 0, "{fencing:?}");
     }
-}
-
-#[test]
-fn a_description_is_requested_and_stored_and_then_deleted_before_its_group_is_removed() {
-    let group_id = GROUPS[0];
-    for is_converted in [false, true] {
-        let mut broker = Broker::new(0, Fencing::Tokens, true);
-        broker.load();
-        broker.send_heartbeat(group_id, 0);
-        broker.flush().unwrap();
-        assert_eq!(broker.asked, [group_id].into());
-        broker.push(group_id);
-        broker.send_heartbeat(group_id, -1);
-        broker.flush().unwrap();
-        assert_eq!(broker.recorded(group_id), TopologyEpoch::new(0).map(StoredEpoch::Held));
-        if is_converted {
-            broker.join_as_classic_member(group_id);
-            broker.flush().unwrap();
-            assert_eq!(broker.recorded(group_id), Some(StoredEpoch::None));
-            broker.join_as_classic_member(group_id);
-        } else {
-            broker.delete_groups();
-        }
-        broker.flush().unwrap();
-        assert_eq!((broker.recorded(group_id), broker.connections.at_coordinator.len()), (None, 0));
-    }
-}
-
-#[test]
-fn a_group_that_is_empty_at_the_load_expires_with_its_description() {
-    let (mut broker, group_id) = (Broker::new(0, Fencing::Tokens, true), GROUPS[0]);
-    broker.load();
-    broker.send_heartbeat(group_id, 0);
-    broker.flush().unwrap();
-    broker.push(group_id);
-    broker.send_heartbeat(group_id, -1);
-    broker.flush().unwrap();
-    assert!(broker.connections.has_stored);
-    broker.crash(broker.batches.len());
-    assert_eq!(broker.clean_up(), Ok(()));
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Runs the code of `docs/modules/topology.md` on a slow log that fails, with a slow plugin, slow
-//! loads and crashes. This file has the host with groups of its own.
+//! loads and crashes.
 
 mod coordinator;
 mod plugin;

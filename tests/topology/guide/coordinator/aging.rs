@@ -1,4 +1,4 @@
-//! The guide's code over many retentions, while applications come and go and the log is loaded again.
+//! The coordinator over many retentions, while applications come and go and the log is loaded again.
 
 use super::{Broker, FENCINGS, MEMBER, below};
 use crate::events::without_host_mistakes;
