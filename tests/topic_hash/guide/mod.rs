@@ -1,4 +1,4 @@
-//! The code for topic hashes in `docs/five-modules.md`. The tests are in a module of their own, so
+//! The code of `docs/modules/topic_hash.md`. The tests are in a module of their own, so
 //! that it compiles with only the imports that the page shows.
 
 mod broker;
