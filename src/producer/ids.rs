@@ -63,7 +63,7 @@ impl ProducerIdBlock {
 ///
 /// A broker requests its blocks from the controller (`AllocateProducerIds`), so that all brokers of
 /// a cluster assign different ids. A single broker uses
-/// [`LocalProducerIds`](crate::broker::LocalProducerIds), or allocates the blocks itself:
+/// `broker::LocalProducerIds`, or allocates the blocks itself:
 ///
 /// ```
 /// use kafka_coordination::Monotonic;

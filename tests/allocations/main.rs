@@ -12,7 +12,6 @@ mod classic_group;
 mod consumer_group;
 #[cfg(all(feature = "cluster", feature = "wire"))]
 mod fetch;
-mod group;
 #[path = "../support/heap.rs"]
 mod heap;
 #[path = "../support/replica.rs"]
@@ -50,6 +49,7 @@ mod streams_group;
 #[path = "../support/streams_group.rs"]
 #[allow(dead_code, clippy::expect_used, reason = "each test program uses a part of it")]
 mod streams_host;
+mod topic_hash;
 mod topology;
 mod transaction;
 
