@@ -69,10 +69,12 @@ fn broken_links(path: &Path, page: &str) -> Vec<(usize, String)> {
 }
 
 /// The pages that a line of a source names from the repository's root, and that do not exist.
+/// `NAME` is a placeholder.
 fn missing_pages(line: &str) -> impl Iterator<Item = &str> {
     line.split(|c: char| !c.is_alphanumeric() && !"/._-".contains(c))
         .map(|word| word.trim_end_matches('.'))
         .filter(|word| Path::new(word).extension().is_some_and(|it| it == "md"))
+        .filter(|word| !word.contains("NAME"))
         .filter(|word| {
             let folders = [".ci/", "benches/", "crates/", "docs/", "examples/", "fuzz/", "tests/"];
             folders.iter().any(|folder| word.starts_with(folder)) && !root().join(word).exists()
