@@ -103,7 +103,7 @@ fn auto_join_retries_add_voter_every_period() {
     let requests = non_fetch_requests_within(
         &mut host,
         2 * VOTER_CHANGE_PERIOD_MS,
-        &Response::AddVoter(ErrorCode::RequestTimedOut),
+        &Response::VoterChange(ErrorCode::RequestTimedOut),
     );
     let additions: Vec<_> = requests
         .iter()
@@ -117,26 +117,33 @@ fn auto_join_retries_add_voter_every_period() {
 }
 
 #[test]
-fn the_common_response_to_a_voter_change_acts_like_that_of_its_api() {
-    // The node that gets the next fetch: a bootstrap server while the leader's connection backs off.
-    let next_receiver = |response| {
-        let (config, storage) = auto_join_setup(&[2, 3]);
-        let mut host = start_follower(config, storage);
-        host.advance(VOTER_CHANGE_PERIOD_MS);
-        let (correlation, _, request) = host.take_requests().pop().unwrap();
-        assert!(matches!(request, Request::AddVoter(_)), "{request:?}");
-        host.respond(correlation, response);
-        host.tick();
-        host.take_only_request().1.id
-    };
-    for error in ErrorCode::all() {
-        let is_of_removal = error == ErrorCode::VoterNotFound;
-        let specific = if is_of_removal { Response::RemoveVoter } else { Response::AddVoter };
-        let expected = next_receiver(specific(error));
-        assert_eq!(next_receiver(Response::VoterChange(error)), expected, "{error:?}");
+fn an_unexpected_error_of_a_voter_change_backs_the_connection_off() {
+    for (is_removal, already_done) in
+        [(false, ErrorCode::DuplicateVoter), (true, ErrorCode::VoterNotFound)]
+    {
+        for error in ErrorCode::all() {
+            let (mut config, storage) =
+                auto_join_setup(if is_removal { &[1, 2, 3] } else { &[2, 3] });
+            if is_removal {
+                // The voter with this node id is on another disk.
+                config.quorum.local_directory_id = DirectoryId::from_u128(0xbad).unwrap();
+            }
+            let mut host = start_follower(config, storage);
+            host.advance(VOTER_CHANGE_PERIOD_MS);
+            let (correlation, _, request) = host.take_requests().pop().unwrap();
+            assert_eq!(matches!(request, Request::RemoveVoter(_)), is_removal, "{request:?}");
+            host.respond(correlation, Response::VoterChange(error));
+            host.tick();
+            // A bootstrap server gets the next fetch while the leader's connection backs off.
+            let receiver = host.take_only_request().1.id;
+            let is_expected =
+                [ErrorCode::None, ErrorCode::RequestTimedOut, already_done].contains(&error);
+            assert!(
+                if is_expected { receiver == 2 } else { receiver < 0 },
+                "{error:?}: {receiver}"
+            );
+        }
     }
-    assert_eq!(next_receiver(Response::VoterChange(ErrorCode::None)), 2);
-    assert!(next_receiver(Response::VoterChange(ErrorCode::InvalidRequest)) < 0);
 }
 
 #[test]
@@ -150,7 +157,7 @@ fn a_replica_that_may_not_join_only_fetches() {
             non_fetch_requests_within(
                 &mut host,
                 3 * VOTER_CHANGE_PERIOD_MS,
-                &Response::AddVoter(ErrorCode::None)
+                &Response::VoterChange(ErrorCode::None)
             ),
             []
         );
@@ -162,7 +169,7 @@ fn a_replica_that_may_not_join_only_fetches() {
         non_fetch_requests_within(
             &mut host,
             3 * VOTER_CHANGE_PERIOD_MS,
-            &Response::AddVoter(ErrorCode::None)
+            &Response::VoterChange(ErrorCode::None)
         ),
         []
     );
@@ -203,7 +210,7 @@ fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
     let mut config = config();
     config.auto_join = true;
     let mut host = start(config, Storage { control, ..follower_storage(&[]) });
-    let removed = Response::RemoveVoter(ErrorCode::None);
+    let removed = Response::VoterChange(ErrorCode::None);
     assert_eq!(
         non_fetch_requests_within(&mut host, VOTER_CHANGE_PERIOD_MS, &removed),
         [(VOTER_CHANGE_PERIOD_MS, Request::RemoveVoter(old))]
@@ -218,7 +225,7 @@ fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
     let records = vec![LogBatch { base_offset: 10, last_offset: 10, epoch: 5, content }];
     let body = FetchedRecords { records, ..empty_fetch_response(Some(11)) };
     host.respond(correlation, fetch_response(2, 5, body));
-    let added = Response::AddVoter(ErrorCode::None);
+    let added = Response::VoterChange(ErrorCode::None);
     let requests = non_fetch_requests_within(&mut host, 2 * VOTER_CHANGE_PERIOD_MS, &added);
     let [(first, Request::AddVoter(add)), (second, Request::AddVoter(_))] = &requests[..] else {
         panic!("{requests:?}")
@@ -235,7 +242,7 @@ fn a_static_quorum_is_not_auto_joined() {
     config.auto_join = true;
     let disk = static_storage(&[2, 3], &[(9, 4)], led_by(2));
     let mut host = start(config, disk);
-    let added = Response::AddVoter(ErrorCode::None);
+    let added = Response::VoterChange(ErrorCode::None);
     assert_eq!(non_fetch_requests_within(&mut host, 3 * VOTER_CHANGE_PERIOD_MS, &added), []);
 }
 
@@ -365,7 +372,7 @@ fn the_add_voter_retry_delay_depends_on_the_error_code() {
         config.auto_join = true;
         config.request_timeout_ms = 10_000;
         let mut host = start(config, follower_storage(&[2, 3]));
-        let response = Response::AddVoter(error);
+        let response = Response::VoterChange(error);
         assert_eq!(
             non_fetch_requests_within(&mut host, VOTER_CHANGE_PERIOD_MS - 500, &response),
             []

@@ -250,8 +250,9 @@ pub(crate) fn response(
             FetchedSnapshot { snapshot, size, position, bytes: Bytes::from(vec![7; length]) }
         })),
         Reply::VoterChange { result, leader } => match request {
-            Request::AddVoter(_) => Response::AddVoter(error_code(&result)),
-            Request::RemoveVoter(_) => Response::RemoveVoter(error_code(&result)),
+            Request::AddVoter(_) | Request::RemoveVoter(_) => {
+                Response::VoterChange(error_code(&result))
+            }
             _ => {
                 let leader = leader.expect("the response to an update names the leader");
                 Response::UpdateVoter {

@@ -12,8 +12,8 @@
 | `EndQuorumEpoch` | [`EndQuorumEpochRequest`], [`handle_end_quorum_epoch`](crate::kraft::Replica::handle_end_quorum_epoch) | [`Request::EndQuorumEpoch`] | [`Response::EndQuorumEpoch`] |
 | `Fetch` | [`FetchRecordsRequest`], [`handle_fetch`](crate::kraft::Replica::handle_fetch) | [`Request::Fetch`] | [`Response::Fetch`] |
 | `FetchSnapshot` | [`FetchSnapshotRequest`], [`handle_fetch_snapshot`](crate::kraft::Replica::handle_fetch_snapshot) | [`Request::FetchSnapshot`] | [`Response::FetchSnapshot`] |
-| `AddRaftVoter` | [`AddVoter`], [`handle_add_voter`](crate::kraft::Replica::handle_add_voter) | [`Request::AddVoter`] | [`Response::AddVoter`] |
-| `RemoveRaftVoter` | [`RemoveVoter`], [`handle_remove_voter`](crate::kraft::Replica::handle_remove_voter) | [`Request::RemoveVoter`] | [`Response::RemoveVoter`] |
+| `AddRaftVoter` | [`AddVoter`], [`handle_add_voter`](crate::kraft::Replica::handle_add_voter) | [`Request::AddVoter`] | [`Response::VoterChange`] |
+| `RemoveRaftVoter` | [`RemoveVoter`], [`handle_remove_voter`](crate::kraft::Replica::handle_remove_voter) | [`Request::RemoveVoter`] | [`Response::VoterChange`] |
 | `UpdateRaftVoter` | [`UpdateVoter`], [`handle_update_voter`](crate::kraft::Replica::handle_update_voter) | [`Request::UpdateVoter`] | [`Response::UpdateVoter`] |
 | `ApiVersions` | | [`Request::ApiVersions`] | [`Response::api_versions`] |
 

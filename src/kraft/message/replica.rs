@@ -309,10 +309,8 @@ pub enum Response {
         /// The leader's endpoints.
         leader_endpoints: Endpoints,
     },
-    /// An `AddRaftVoter` response.
-    AddVoter(ErrorCode),
-    /// A `RemoveRaftVoter` response.
-    RemoveVoter(ErrorCode),
+    /// An `AddRaftVoter` or a `RemoveRaftVoter` response, which have the same fields.
+    VoterChange(ErrorCode),
     /// An `ApiVersions` response from a controller.
     ApiVersions {
         /// The error.
@@ -326,8 +324,6 @@ pub enum Response {
     /// There is no response: the node disconnected (`BROKER_NOT_AVAILABLE`), authentication failed
     /// (`NETWORK_EXCEPTION`), or the two nodes have no version in common (`UNSUPPORTED_VERSION`).
     Failed(ErrorCode),
-    /// An `AddRaftVoter` or a `RemoveRaftVoter` response, which have the same fields.
-    VoterChange(ErrorCode),
 }
 
 /// The API key of `Vote`.

@@ -14,7 +14,7 @@ use core::num::NonZeroU32;
 #[derive(Clone, Copy, Debug)]
 enum ConnectionState {
     /// A request waits for its response.
-    InFlight { correlation: Correlation, sent_at: Monotonic },
+    InFlight { correlation: Correlation, sent_at: Monotonic, is_removal: bool },
     /// The last request failed.
     BackingOff { failed_at: Monotonic },
 }
@@ -108,7 +108,8 @@ impl Connections {
         }
         let correlation = Correlation { node: to.id, id: self.next_correlation_id, fingerprint };
         self.next_correlation_id = self.next_correlation_id.wrapping_add(1);
-        self.set_state(to.id, ConnectionState::InFlight { correlation, sent_at: now });
+        let is_removal = matches!(request, Request::RemoveVoter(_));
+        self.set_state(to.id, ConnectionState::InFlight { correlation, sent_at: now, is_removal });
         effects.push_back(ReplicaEffect::Send { correlation, to, request });
         SendOutcome { correlation: Some(correlation), wait_ms: self.request_timeout_ms }
     }
@@ -116,6 +117,11 @@ impl Connections {
     /// Whether a request was ever sent.
     pub(super) const fn has_sent(&self) -> bool {
         self.next_correlation_id > 0
+    }
+
+    /// Whether a `RemoveRaftVoter` is in flight to this node.
+    pub(super) fn has_removal_in_flight(&self, node: i32) -> bool {
+        matches!(self.state(node), Some(ConnectionState::InFlight { is_removal: true, .. }))
     }
 
     pub(super) fn has_timed_out(&self, node: i32, now: Monotonic) -> bool {

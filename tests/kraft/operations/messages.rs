@@ -276,11 +276,9 @@ impl Host<'_> {
                 self.offered_endpoints = leader_endpoints.clone();
                 Response::UpdateVoter { error, leader_id, epoch, leader_endpoints }
             }
-            Request::AddVoter(_) | Request::RemoveVoter(_) if self.passes_values => {
+            Request::AddVoter(_) | Request::RemoveVoter(_) => {
                 Response::VoterChange(self.input.error())
             }
-            Request::AddVoter(_) => Response::AddVoter(self.input.error()),
-            Request::RemoveVoter(_) => Response::RemoveVoter(self.input.error()),
             _ => Response::ApiVersions {
                 error: self.input.error(),
                 supported_versions: self.input.boolean().then(|| self.input.supported_versions()),

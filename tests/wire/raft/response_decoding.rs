@@ -165,11 +165,11 @@ fn fetch_snapshot_responses_are_decoded() {
 
 #[test]
 fn voter_change_responses_are_decoded() {
-    assert_decodes(80, kafka::ADD_VOTER_RESPONSE, |_| Response::AddVoter(ErrorCode::None));
+    assert_decodes(80, kafka::ADD_VOTER_RESPONSE, |_| Response::VoterChange(ErrorCode::None));
     assert_decodes(80, kafka::ADD_VOTER_DUPLICATE, |_| {
-        Response::AddVoter(ErrorCode::DuplicateVoter)
+        Response::VoterChange(ErrorCode::DuplicateVoter)
     });
-    assert_decodes(81, kafka::REMOVE_VOTER_RESPONSE, |_| Response::RemoveVoter(ErrorCode::None));
+    assert_decodes(81, kafka::REMOVE_VOTER_RESPONSE, |_| Response::VoterChange(ErrorCode::None));
     assert_decodes(82, kafka::UPDATE_VOTER_RESPONSE, |_| Response::UpdateVoter {
         error: ErrorCode::NotLeaderOrFollower,
         leader_id: Some(3),

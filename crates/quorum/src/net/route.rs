@@ -126,9 +126,7 @@ pub(crate) fn is_rejection(response: &Response) -> bool {
         Response::FetchSnapshot(it) => it.partition.as_ref().map(|it| it.error),
         Response::UpdateVoter { error, .. }
         | Response::ApiVersions { error, .. }
-        | Response::AddVoter(error)
-        | Response::VoterChange(error)
-        | Response::RemoveVoter(error) => Some(*error),
+        | Response::VoterChange(error) => Some(*error),
         _ => None,
     };
     error != Some(ErrorCode::None)

@@ -127,7 +127,7 @@ fn each_error_is_a_rejection_and_a_vote_that_is_not_granted_is_none() {
         let partition = Some(PartitionAnswer { error, leader_id: None, epoch: 1, body: false });
         let vote = Response::Vote(Answer { partition, ..Answer::failed(ErrorCode::None) });
         assert_eq!(is_rejection(&vote), !error.is_none());
-        assert_eq!(is_rejection(&Response::RemoveVoter(error)), !error.is_none());
+        assert_eq!(is_rejection(&Response::VoterChange(error)), !error.is_none());
         assert!(is_rejection(&Response::Fetch(Answer::failed(error))));
     }
 }
