@@ -6,10 +6,9 @@ use crate::quorum::{
     add_voter,
 };
 use kafka_coordination::kraft::DescribeVersion;
+use kafka_coordination::kraft::inside::ChangeDriver;
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter};
-use kafka_coordination::kraft::voter_changes::{
-    ChangeConfig, Connection, ProbeOutcome, VoterChanges,
-};
+use kafka_coordination::kraft::voter_changes::{ChangeConfig, Connection, ProbeOutcome};
 use kafka_coordination::kraft::voters::{Endpoint, Endpoints, KRaftVersion, SupportedVersions};
 use kafka_coordination::{ErrorCode, Monotonic, Timestamp};
 
@@ -183,7 +182,7 @@ fn the_maximum_lag_of_a_new_voter_is_configurable() {
         let mut quorum = with_observer();
         let config = ChangeConfig::new("cluster", listener());
         if let Some(records) = lag_max {
-            quorum.changes = VoterChanges::new(config.with_lag_max(records));
+            quorum.changes = ChangeDriver::new(config.with_lag_max(records));
         }
         for _ in 0..10 {
             quorum.append_data();
@@ -265,7 +264,7 @@ fn stats_count_accepted_changes_by_their_outcome() {
 fn a_default_listener_in_lower_case_is_found_in_either_case() {
     for name in ["CONTROLLER", "controller"] {
         let mut quorum = with_observer();
-        quorum.changes = VoterChanges::new(ChangeConfig::new(CLUSTER, "controller".into()));
+        quorum.changes = ChangeDriver::new(ChangeConfig::new(CLUSTER, "controller".into()));
         let endpoint = Endpoint::new(name, "host-3", 9_003);
         let endpoints = Endpoints::new([endpoint.clone()]);
         let request = quorum.add(&AddVoter { endpoints, ..add_voter(key(3)) });

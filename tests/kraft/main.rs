@@ -8,7 +8,7 @@
 //! | the calls that spare a host its own code | `recovery`, `requests` |
 //! | one leader | `leadership`, `appends`, `fetches`, `administration`, `replica_changes`, `resignation` |
 //! | several replicas, one of which is being removed | `removed_voters` |
-//! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `rejected_changes`, `new_leaders`, `upgrade`, `leader_state`, `wrong_reports` |
+//! | voter changes, without a `Replica` | `polling_host`, `adding_voters`, `removing_voters`, `updating_voters`, `rejected_changes`, `new_leaders`, `upgrade`, `leader_state`, `wrong_reports` |
 //! | the guide's code for voter changes, under a Raft of its own | `guide` |
 //! | persistent state and formats | `quorum_state`, `voters`, `control_log`, `log_index`, `records`, `format` |
 //! | invariants under random input | `voter_invariants`, `leader_invariants`, `change_invariants`, `upgrade_invariants`, `any_input` |
@@ -91,6 +91,7 @@ mod peer_errors;
 mod peer_requests;
 #[cfg(feature = "raft")]
 mod peers;
+mod polling_host;
 mod quorum;
 #[cfg(feature = "raft")]
 mod quorum_state;

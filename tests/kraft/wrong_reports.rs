@@ -1,8 +1,7 @@
-//! A host with its own Raft reports offsets or voters that its log does not have.
+//! A caller reports offsets that its log does not have.
 
-use crate::events::host_mistakes;
 use crate::nodes::{key, voters};
-use crate::quorum::{Quorum, SUPPORTS_ALL_VERSIONS};
+use crate::quorum::Quorum;
 use kafka_coordination::kraft::ChangeError;
 use kafka_coordination::kraft::log::ControlRecord;
 use kafka_coordination::kraft::message::RemoveVoter;
@@ -28,37 +27,6 @@ fn report_high_watermark(quorum: &mut Quorum) {
     quorum.execute_effects();
 }
 
-/// Two of the three old voters are not a majority of the four new ones.
-#[test]
-fn a_leader_that_is_told_the_old_voters_completes_no_change_and_resigns() {
-    let mut quorum = Quorum::caught_up([1, 2, 3]);
-    quorum.catch_up(key(4));
-    quorum.defers_appends = true;
-    let addition = quorum.add_replica(key(4));
-    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
-    let batch = quorum.queued_batches.remove(0);
-    quorum.log.on_control_batch(batch.base_offset, &batch.records).unwrap();
-    let end = quorum.log.next_offset();
-    quorum.leader.appended(end, &voters([1, 2, 3])).unwrap();
-    quorum.leader.flushed(end).unwrap();
-    let rejection = |quorum: &mut Quorum| {
-        let removal = quorum.remove_replica(key(3));
-        quorum.response_to(removal).result.clone()
-    };
-    assert_eq!(rejection(&mut quorum), Err(ChangeError::NotLeader));
-
-    let ((), mistakes) = host_mistakes(|| quorum.fetch(key(2), end));
-    assert_eq!(mistakes, ["Leader::appended"]);
-    assert_eq!((quorum.error_code(addition), quorum.has_resigned), (None, true));
-
-    // The right voters come too late, since the high watermark has already passed the record.
-    quorum.leader.appended(end, &voters([1, 2, 3, 4])).unwrap();
-    report_high_watermark(&mut quorum);
-    assert_eq!(rejection(&mut quorum), Err(ChangeError::NotLeader));
-    quorum.resign();
-    assert_eq!(quorum.error_code(addition), Some(ErrorCode::NotLeaderOrFollower));
-}
-
 #[test]
 fn a_wrong_offset_of_the_record_neither_commits_nor_delays_a_change() {
     for error in [-100, -1, 1, 100] {
@@ -67,9 +35,9 @@ fn a_wrong_offset_of_the_record_neither_commits_nor_delays_a_change() {
         let remove = RemoveVoter { cluster_id: None, voter: key(3) };
         let Quorum { changes, leader, log, now, .. } = &mut quorum;
         changes.remove_voter(request, &remove, leader, (&*log).into(), *now);
-        let Some(ChangeEffect::Append { id, records }) = changes.poll_effect() else { panic!() };
+        let Some(ChangeEffect::Append { records }) = changes.poll_effect() else { panic!() };
         assert_eq!(records, [ControlRecord::Voters(voters([1, 2]))]);
-        changes.appended(id, offset + error, leader);
+        changes.appended(offset + error, leader);
         report_high_watermark(&mut quorum);
         assert_eq!(quorum.error_code(request), None, "the record is only queued: {error}");
 
@@ -89,8 +57,8 @@ fn a_queued_record_with_too_low_an_offset_blocks_the_next_change_after_its_timeo
     let remove = RemoveVoter { cluster_id: None, voter: key(3) };
     let Quorum { changes, leader, log, now, .. } = &mut quorum;
     changes.remove_voter(RequestId(100), &remove, leader, (&*log).into(), *now);
-    let Some(ChangeEffect::Append { id, .. }) = changes.poll_effect() else { panic!() };
-    changes.appended(id, 0, leader);
+    let Some(ChangeEffect::Append { .. }) = changes.poll_effect() else { panic!() };
+    changes.appended(0, leader);
     quorum.advance(60_000);
     quorum.catch_up_all();
     report_high_watermark(&mut quorum);

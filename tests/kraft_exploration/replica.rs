@@ -4,10 +4,11 @@
 use crate::fixtures::{endpoints, key, listener, voter, voter_set};
 use kafka_coordination::Monotonic;
 use kafka_coordination::RequestId;
+use kafka_coordination::kraft::inside::ChangeDriver;
 use kafka_coordination::kraft::log::{ControlRecord, LogVoters};
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter};
 use kafka_coordination::kraft::voter_changes::{
-    ChangeConfig, ChangeEffect, Election, Leader, PendingChange, ProbeOutcome, VoterChanges,
+    ChangeConfig, ChangeEffect, Election, Leader, PendingChange, ProbeOutcome,
 };
 use kafka_coordination::kraft::voters::{KRaftVersion, SupportedVersions, VoterSet};
 
@@ -34,7 +35,7 @@ pub(crate) struct Replica {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct LeaderState {
     pub(crate) leader: Leader,
-    pub(crate) changes: VoterChanges,
+    pub(crate) changes: ChangeDriver,
     /// The voter set of a `VotersRecord` that the leader has accepted but not yet appended.
     pub(crate) queued: Option<u8>,
 }
@@ -93,7 +94,7 @@ impl Replica {
         };
         self.leader_state = Some(Box::new(LeaderState {
             leader: Leader::new(election, NOW).unwrap(),
-            changes: VoterChanges::new(ChangeConfig::new("cluster", listener())),
+            changes: ChangeDriver::new(ChangeConfig::new("cluster", listener())),
             queued: None,
         }));
         self.append(LogRecord { epoch, voters: None });
@@ -167,14 +168,14 @@ impl Replica {
                     let supports = ProbeOutcome::Supports(Some(SupportedVersions::ALL));
                     let _ = changes.probed(id, supports, leader, log, NOW);
                 }
-                ChangeEffect::Append { id, records } => {
+                ChangeEffect::Append { records } => {
                     let [ControlRecord::Voters(voters)] = records.as_slice() else {
                         panic!("{records:?}")
                     };
                     assert_eq!(*queued, None, "two records are queued");
                     *queued = Some(crate::fixtures::voter_mask(voters));
                     is_queued = true;
-                    changes.appended(id, end, leader);
+                    changes.appended(end, leader);
                 }
                 ChangeEffect::Answer { .. } | ChangeEffect::Resign => {}
             }

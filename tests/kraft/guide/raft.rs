@@ -1,7 +1,7 @@
 //! Runs the guide's code under a small Raft that pushes its log, with elections, crashes and lost
 //! messages. That Raft commits by its own count, which the responses are checked against.
 
-use super::{ChangeResult, Event, Leading, Raft};
+use super::{ChangeResult, Raft, execute_effects};
 use crate::choices::Choices;
 use crate::events::without_host_mistakes;
 use crate::nodes::{key, listener, voter, voters};
@@ -9,8 +9,10 @@ use crate::quorum::{CLUSTER, SUPPORTS_ALL_VERSIONS, add_voter, control_log, upda
 use crate::seed::exact_seeds;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord};
 use kafka_coordination::kraft::message::{AddVoter, RemoveVoter, UpdateVoter};
-use kafka_coordination::kraft::voter_changes::{ChangeConfig, ProbeId};
-use kafka_coordination::kraft::voters::{Endpoint, Endpoints, VoterNode};
+use kafka_coordination::kraft::voter_changes::{
+    ChangeConfig, LeaderError, ProbeId, ProbeOutcome, VoterChanges,
+};
+use kafka_coordination::kraft::voters::{Endpoint, Endpoints, ReplicaKey, VoterNode};
 use kafka_coordination::kraft::{CurrentLeader, DescribeVersion};
 use kafka_coordination::{Monotonic, RequestId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,6 +96,39 @@ impl Raft for Node {
     }
 }
 
+/// What happens to a leader.
+enum Event<'a> {
+    Add(RequestId, AddVoter<'a>),
+    Remove(RequestId, RemoveVoter<'a>),
+    Update(RequestId, UpdateVoter<'a>),
+    Probed(ProbeId, ProbeOutcome),
+    Flushed(i64),
+    Matched(ReplicaKey, i64),
+    Timeout,
+    Deposed,
+}
+
+impl Event<'_> {
+    fn report(
+        self,
+        changes: &mut VoterChanges,
+        log: &ControlLog,
+        now: Monotonic,
+    ) -> Result<(), LeaderError> {
+        match self {
+            Self::Add(id, request) => changes.add_voter(id, &request, log, now)?,
+            Self::Remove(id, request) => changes.remove_voter(id, &request, log, now)?,
+            Self::Update(id, request) => changes.update_voter(id, &request, log, now)?,
+            Self::Probed(id, outcome) => _ = changes.probed(id, outcome, log, now)?,
+            Self::Flushed(end) => changes.flushed(end, log)?,
+            Self::Matched(replica, end) => changes.fetched(replica, end, log, now)?,
+            Self::Timeout => changes.handle_timeout(now),
+            Self::Deposed => changes.close(),
+        }
+        Ok(())
+    }
+}
+
 #[derive(Clone, Copy)]
 enum Change {
     Add(usize),
@@ -104,7 +139,7 @@ enum Change {
 struct Cluster {
     choices: Choices,
     nodes: Vec<Node>,
-    leaders: BTreeMap<usize, Leading>,
+    leaders: BTreeMap<usize, VoterChanges>,
     committed: Vec<Entry>,
     /// The requests without a response, each with the node that has it.
     requests: BTreeMap<u64, (usize, Change)>,
@@ -199,7 +234,7 @@ impl Cluster {
         let is_removed = !node.has_voter(candidate);
         // A node may know less than is committed, as after a restart.
         let known = self.choices.pick(&[self.committed.len(), node.committed, 0]);
-        if !node.may_stand(&key(id(candidate)), offset(known)) {
+        if !node.log.may_start_election(&key(id(candidate)), offset(known)) {
             return;
         }
         let (epoch, mut votes) = (node.epoch + 1, Vec::new());
@@ -223,8 +258,10 @@ impl Cluster {
         (node.matched, node.committed) = ([0; NODES], 0);
         let local = VoterNode { endpoints: node.endpoints(), ..voter(id(candidate)) };
         let config = ChangeConfig::new(CLUSTER, listener());
-        let leading = Leading::new(node, config, local, epoch, votes, self.now).unwrap();
-        self.leaders.insert(candidate, leading);
+        let mut changes =
+            VoterChanges::new(config, local, epoch, votes, &node.log, self.now).unwrap();
+        execute_effects(&mut changes, node).unwrap();
+        self.leaders.insert(candidate, changes);
     }
 
     fn follow(&mut self, node: usize, epoch: i32) {
@@ -271,17 +308,18 @@ impl Cluster {
     }
 
     fn handle(&mut self, leader: usize, event: Event<'_>) {
-        let Some(mut leading) = self.leaders.remove(&leader) else { return };
+        let Some(mut changes) = self.leaders.remove(&leader) else { return };
         let is_deposed = matches!(event, Event::Deposed);
         if !is_deposed {
             self.commit(leader);
         }
-        leading.handle(&mut self.nodes[leader], event, self.now).unwrap();
-        self.check_description(leader, &leading);
+        event.report(&mut changes, &self.nodes[leader].log, self.now).unwrap();
+        execute_effects(&mut changes, &mut self.nodes[leader]).unwrap();
+        self.check_description(leader, &changes);
         if !is_deposed {
             // An append that changes the voters can commit records too.
             self.commit(leader);
-            self.leaders.insert(leader, leading);
+            self.leaders.insert(leader, changes);
         }
         self.probes.append(&mut self.nodes[leader].probes);
         self.check_responses(leader);
@@ -298,9 +336,13 @@ impl Cluster {
         }
     }
 
-    fn check_description(&self, leader: usize, leading: &Leading) {
+    fn check_description(&self, leader: usize, changes: &VoterChanges) {
         let node = &self.nodes[leader];
-        let described = leading.describe(DescribeVersion::V2, self.now, Timestamp::from_millis(0));
+        let described = changes.leader().describe_quorum(
+            DescribeVersion::V2,
+            self.now,
+            Timestamp::from_millis(0),
+        );
         assert!(described.voters.iter().map(|it| it.replica_id).eq(node.log.voters().ids()));
         for replica in described.voters.iter().chain(&described.observers) {
             let other = usize::try_from(replica.replica_id).unwrap();

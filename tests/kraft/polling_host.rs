@@ -1,0 +1,196 @@
+//! A host that only reports its events to `VoterChanges`, and executes the effects that it polls.
+
+use crate::nodes::{key, key_with_directory, listener, voter, voters};
+use crate::quorum::{CLUSTER, EPOCH, SUPPORTS_ALL_VERSIONS, add_voter, control_log};
+use kafka_coordination::kraft::UpgradeMode;
+use kafka_coordination::kraft::log::{ControlLog, ControlRecord, EpochStartError};
+use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter};
+use kafka_coordination::kraft::voter_changes::{
+    ChangeConfig, ChangeEffect, ChangeError, LeaderError, VoterChanges,
+};
+use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey, VoterNode};
+use kafka_coordination::{Monotonic, RequestId};
+
+const NOW: Monotonic = Monotonic::from_millis(1_000);
+const REQUEST: RequestId = RequestId(1);
+
+fn config() -> ChangeConfig {
+    ChangeConfig::new(CLUSTER, listener())
+}
+
+fn answer(result: Result<(), ChangeError>) -> ChangeEffect {
+    ChangeEffect::Answer { request: REQUEST, result, leader: None }
+}
+
+struct Host {
+    log: ControlLog,
+    changes: VoterChanges,
+}
+
+impl Host {
+    /// Node 1 leads, and the voters 1 and 2 have the first batch of its epoch.
+    fn elected(config: ChangeConfig, log: ControlLog) -> Self {
+        let changes = VoterChanges::new(config, voter(1), EPOCH, vec![1, 2], &log, NOW).unwrap();
+        let mut host = Self { log, changes };
+        assert_eq!(host.poll(), []);
+        host.replicate();
+        host
+    }
+
+    fn new() -> Self {
+        Self::elected(config(), control_log(&[(2, voters([1, 2]))]))
+    }
+
+    /// Executes the appends and probes, and returns the other effects.
+    fn poll(&mut self) -> Vec<ChangeEffect> {
+        let Self { log, changes } = self;
+        let mut others = Vec::new();
+        while let Some(effect) = changes.poll_effect(log).unwrap() {
+            match effect {
+                ChangeEffect::Append { records } => {
+                    log.on_control_batch(log.next_offset().max(0), &records).unwrap();
+                }
+                ChangeEffect::Probe { id, .. } => {
+                    _ = changes.probed(id, SUPPORTS_ALL_VERSIONS, log, NOW).unwrap();
+                }
+                other => others.push(other),
+            }
+        }
+        others
+    }
+
+    fn catch_up(&mut self, replica: ReplicaKey) {
+        self.changes.fetched(replica, self.log.next_offset(), &self.log, NOW).unwrap();
+    }
+
+    fn replicate(&mut self) {
+        self.changes.flushed(self.log.next_offset(), &self.log).unwrap();
+        self.catch_up(key(2));
+    }
+
+    fn remove(&mut self, id: i32, now: Monotonic) -> Vec<ChangeEffect> {
+        let remove = RemoveVoter { cluster_id: None, voter: key(id) };
+        self.changes.remove_voter(REQUEST, &remove, &self.log, now).unwrap();
+        self.poll()
+    }
+}
+
+#[test]
+fn a_leader_that_removes_itself_gets_its_answer_and_then_resigns() {
+    let mut host = Host::new();
+    assert_eq!(host.remove(1, NOW), []);
+    assert_eq!(host.log.voters(), &voters([2]));
+    host.catch_up(key(2));
+    assert_eq!(host.poll(), [answer(Ok(())), ChangeEffect::Resign]);
+    assert_eq!(host.poll(), []);
+}
+
+#[test]
+fn an_addition_that_is_acknowledged_at_its_append_needs_no_further_event() {
+    let mut host = Host::new();
+    host.catch_up(key(3));
+    let add = AddVoter { acknowledge: Acknowledge::Appended, ..add_voter(key(3)) };
+    host.changes.add_voter(REQUEST, &add, &host.log, NOW).unwrap();
+    assert_eq!(host.poll(), [answer(Ok(()))]);
+    assert_eq!(host.changes.leader().voters(), &voters([1, 2, 3]));
+}
+
+#[test]
+fn a_commit_counts_though_the_host_handles_a_timeout_before_it_polls() {
+    for removed in [1, 2] {
+        let mut host = Host::new();
+        assert_eq!(host.remove(removed, NOW), []);
+        let deadline = host.changes.next_deadline().unwrap();
+        host.replicate();
+        host.changes.handle_timeout(deadline);
+        assert_eq!(host.poll().first(), Some(&answer(Ok(()))), "{removed}");
+    }
+}
+
+#[test]
+fn a_change_without_a_commit_ends_at_its_timeout_or_at_the_close() {
+    let [mut late, mut deposed] = [Host::new(), Host::new()];
+    assert_eq!((late.remove(1, NOW), deposed.remove(1, NOW)), (vec![], vec![]));
+    late.changes.handle_timeout(late.changes.next_deadline().unwrap());
+    assert_eq!(late.poll(), [answer(Err(ChangeError::TimedOut))]);
+    assert_eq!(late.changes.stats().timed_out, 1);
+    deposed.changes.close();
+    assert_eq!(deposed.poll(), [answer(Err(ChangeError::LeadershipLost))]);
+}
+
+#[test]
+fn a_leader_that_shuts_down_rejects_changes() {
+    let mut host = Host::new();
+    host.changes.shut_down();
+    assert_eq!(host.remove(2, NOW), [answer(Err(ChangeError::ShuttingDown))]);
+}
+
+#[test]
+fn a_voter_is_alive_for_one_and_a_half_fetch_timeouts() {
+    for (ms, is_alive) in [(149, true), (151, false)] {
+        let log = control_log(&[(2, voters([1, 2]))]);
+        let mut host = Host::elected(config().with_fetch_timeout_ms(100), log);
+        assert_eq!(host.remove(1, NOW.saturating_add(ms)).is_empty(), is_alive, "{ms}");
+    }
+}
+
+#[test]
+fn the_timers_of_the_leader_can_be_restarted() {
+    let Host { mut changes, .. } = Host::new();
+    let later = NOW.saturating_add(1_000);
+    changes.heard_from(key(2), later).unwrap();
+    changes.restart_begin_quorum(later);
+    changes.acknowledged(2);
+    let leader = changes.leader();
+    assert_eq!(leader.check_quorum_remaining_ms(later), 3_000);
+    assert_eq!(leader.begin_quorum_remaining_ms(later), 1_000);
+    assert!(leader.replica(&key(2)).unwrap().has_acknowledged());
+}
+
+#[test]
+fn static_voters_start_an_empty_log_and_need_directory_ids_to_upgrade() {
+    let mut host = Host::elected(config(), ControlLog::new(crate::nodes::static_voters([1, 2])));
+    let leader = host.changes.leader();
+    assert_eq!((leader.epoch_start_offset(), leader.high_watermark()), (0, Some(1)));
+    let upgrade = |host: &mut Host| {
+        host.changes.upgrade_version(EPOCH, KRaftVersion::V1, UpgradeMode::Apply, &host.log)
+    };
+    assert!(upgrade(&mut host).is_err());
+    let update = crate::quorum::update_voter(key(2));
+    host.changes.update_voter(REQUEST, &update, &host.log, NOW).unwrap();
+    assert!(matches!(host.poll()[..], [ChangeEffect::Answer { result: Ok(()), .. }]));
+    assert_eq!((upgrade(&mut host), host.poll()), (Ok(true), vec![]));
+    assert_eq!((host.log.kraft_version(), host.log.voters()), (KRaftVersion::V1, &voters([1, 2])));
+}
+
+#[test]
+fn a_replica_that_may_not_stand_cannot_lead() {
+    let (log, key) = (control_log(&[(2, voters([1, 2]))]), key_with_directory(1, 2));
+    let result = VoterChanges::new(config(), VoterNode { key, ..voter(1) }, 1, vec![], &log, NOW);
+    assert_eq!(result, Err(LeaderError::EpochStart(EpochStartError::NotVoter { key })));
+}
+
+#[test]
+fn an_offset_that_contradicts_the_log_does_not_count() {
+    let Host { mut log, mut changes } = Host::new();
+    let (end, before) = (log.next_offset(), changes.clone());
+    let beyond = Err(LeaderError::BeyondEnd { offset: end + 1, end });
+    assert_eq!(changes.flushed(end + 1, &log), beyond);
+    assert_eq!(changes.fetched(key(2), end + 1, &log, NOW), beyond);
+
+    // A leader's log is never truncated.
+    log.truncate_to(end - 1);
+    let went_back = LeaderError::EndOffsetWentBack { from: end, to: end - 1 };
+    assert_eq!(changes.add_voter(REQUEST, &add_voter(key(3)), &log, NOW), Err(went_back));
+    assert_eq!(changes.poll_effect(&log), Err(went_back));
+    assert_eq!(changes, before);
+}
+
+#[test]
+fn the_first_effect_starts_the_epoch() {
+    let log = control_log(&[(2, voters([1, 2]))]);
+    let mut changes = VoterChanges::new(config(), voter(1), EPOCH, vec![1, 2], &log, NOW).unwrap();
+    let Ok(Some(ChangeEffect::Append { records })) = changes.poll_effect(&log) else { panic!() };
+    let [ControlRecord::LeaderChange(change)] = records.as_slice() else { panic!("{records:?}") };
+    assert_eq!((change.leader_id, change.granting_voters.as_slice()), (1, &[1, 2][..]));
+}
