@@ -22,7 +22,7 @@ mod damage;
 #[path = "../../../../tests/support/events.rs"]
 mod events;
 #[allow(dead_code, reason = "only the program calls `main`")]
-#[path = "../../../../examples/kraft.rs"]
+#[path = "../../examples/simulation/main.rs"]
 mod example;
 #[allow(dead_code, reason = "only the package uses all of it")]
 #[path = "../../src/files.rs"]
