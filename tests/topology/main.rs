@@ -31,6 +31,7 @@ mod mistakes;
 mod monitoring;
 mod operations;
 mod protocol;
+#[cfg(feature = "coordinators")]
 #[path = "../support/recorded_groups.rs"]
 mod recorded_groups;
 mod reported_cases;
@@ -42,6 +43,7 @@ mod serde_check;
 #[path = "../support/streams_broker/mod.rs"]
 #[allow(dead_code, reason = "each test program uses a part of the module")]
 mod streams_broker;
+#[cfg(feature = "coordinators")]
 #[path = "../support/streams_group.rs"]
 #[allow(dead_code, reason = "each test program uses a part of the module")]
 mod streams_host;

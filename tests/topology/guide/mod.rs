@@ -1,6 +1,7 @@
 //! Runs the code of `docs/modules/topology.md` on a slow log that fails, with a slow plugin, slow
 //! loads and crashes.
 
+#[cfg(feature = "coordinators")]
 mod coordinator;
 mod plugin;
 
