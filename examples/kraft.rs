@@ -46,7 +46,7 @@ impl Node {
                 }
                 ChangeEffect::Answer { request, result, .. } => responses.push((request, result)),
                 // Step 8. Your Raft steps down here.
-                ChangeEffect::Resign => changes.close(),
+                ChangeEffect::Resign => println!("the leader resigns"),
             }
         }
         Ok(responses)

@@ -2,13 +2,13 @@
 
 use crate::nodes::{key, key_with_directory, listener, voter, voters};
 use crate::quorum::{CLUSTER, EPOCH, SUPPORTS_ALL_VERSIONS, add_voter, control_log};
-use kafka_coordination::kraft::UpgradeMode;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, EpochStartError};
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter};
 use kafka_coordination::kraft::voter_changes::{
     ChangeConfig, ChangeEffect, ChangeError, LeaderError, VoterChanges,
 };
 use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey, VoterNode};
+use kafka_coordination::kraft::{UpgradeError, UpgradeMode};
 use kafka_coordination::{Monotonic, RequestId};
 
 const NOW: Monotonic = Monotonic::from_millis(1_000);
@@ -193,4 +193,50 @@ fn the_first_effect_starts_the_epoch() {
     let Ok(Some(ChangeEffect::Append { records })) = changes.poll_effect(&log) else { panic!() };
     let [ControlRecord::LeaderChange(change)] = records.as_slice() else { panic!("{records:?}") };
     assert_eq!((change.leader_id, change.granting_voters.as_slice()), (1, &[1, 2][..]));
+}
+
+#[test]
+fn a_node_that_no_longer_leads_writes_nothing() {
+    let three = || Host::elected(config(), control_log(&[(2, voters([1, 2, 3]))]));
+    let [mut closed, mut removed] = [three(), three()];
+    closed.changes.close();
+    closed.changes.shut_down();
+    removed.catch_up(key(3));
+    assert_eq!(removed.remove(1, NOW), []);
+    removed.catch_up(key(2));
+    removed.catch_up(key(3));
+    let before = [vec![], vec![answer(Ok(())), ChangeEffect::Resign]];
+    for (mut host, mut expected) in [closed, removed].into_iter().zip(before) {
+        let log = host.log.clone();
+        let update = crate::quorum::update_voter(key(2));
+        host.changes.update_voter(REQUEST, &update, &log, NOW).unwrap();
+        host.changes.add_voter(REQUEST, &add_voter(key(4)), &log, NOW).unwrap();
+        let upgrade =
+            host.changes.upgrade_version(EPOCH, KRaftVersion::V1, UpgradeMode::Apply, &log);
+        assert_eq!(upgrade, Err(UpgradeError::NotLeader));
+        expected.extend([0; 3].map(|_| answer(Err(ChangeError::NotLeader))));
+        assert_eq!(host.remove(3, NOW), expected);
+        assert_eq!(host.log, log);
+    }
+}
+
+#[test]
+fn a_close_withdraws_an_append_that_was_not_polled() {
+    let mut host = Host::new();
+    let remove = RemoveVoter { cluster_id: None, voter: key(2) };
+    host.changes.remove_voter(REQUEST, &remove, &host.log, NOW).unwrap();
+    host.changes.close();
+    assert_eq!(host.poll(), [answer(Err(ChangeError::LeadershipLost))]);
+    assert_eq!(host.log.voters(), &voters([1, 2]));
+}
+
+#[test]
+fn a_deposed_leader_answers_though_its_log_was_truncated() {
+    let mut host = Host::new();
+    let end = host.log.next_offset();
+    assert_eq!(host.remove(1, NOW), []);
+    host.log.truncate_to(end);
+    host.changes.close();
+    host.replicate();
+    assert_eq!(host.poll(), [answer(Err(ChangeError::LeadershipLost))]);
 }

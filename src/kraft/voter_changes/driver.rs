@@ -84,7 +84,7 @@ impl EffectSink for EffectQueue {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangeDriver {
     config: ChangeConfig,
-    is_shutting_down: bool,
+    role: ReceiverRole,
     change_handler: ChangeHandler,
     effect_queue: EffectQueue,
 }
@@ -93,7 +93,12 @@ impl ChangeDriver {
     /// Creates the state for a new epoch, with no change in progress.
     pub const fn new(config: ChangeConfig) -> Self {
         let change_handler = ChangeHandler::new(config.request_timeout_ms, config.lag_max);
-        Self { config, is_shutting_down: false, change_handler, effect_queue: EffectQueue::new() }
+        Self {
+            config,
+            role: ReceiverRole::Leader,
+            change_handler,
+            effect_queue: EffectQueue::new(),
+        }
     }
 
     /// Queues the append of the epoch's first batch.
@@ -117,7 +122,7 @@ impl ChangeDriver {
         log: LogVoters<'_>,
         now: Monotonic,
     ) {
-        let role = self.role();
+        let role = self.role;
         let Self { config, change_handler, effect_queue, .. } = self;
         change_handler.expire(leader, now, effect_queue);
         match admit_add(add, &config.receiver(leader, role)) {
@@ -143,7 +148,7 @@ impl ChangeDriver {
         log: LogVoters<'_>,
         now: Monotonic,
     ) {
-        let role = self.role();
+        let role = self.role;
         let Self { config, change_handler, effect_queue, .. } = self;
         change_handler.expire(leader, now, effect_queue);
         match admit_remove(remove, &config.receiver(leader, role)) {
@@ -168,7 +173,7 @@ impl ChangeDriver {
         log: LogVoters<'_>,
         now: Monotonic,
     ) {
-        let role = self.role();
+        let role = self.role;
         let Self { config, change_handler, effect_queue, .. } = self;
         change_handler.expire(leader, now, effect_queue);
         match admit_update(update, &config.receiver(leader, role)) {
@@ -182,8 +187,12 @@ impl ChangeDriver {
                 }
             }
             Err(error) => {
-                let current = CurrentLeader::of(leader, &update.listener);
-                effect_queue.respond(request, Err(error), Some(current));
+                let current = || CurrentLeader::of(leader, &update.listener);
+                effect_queue.respond(
+                    request,
+                    Err(error),
+                    (role != ReceiverRole::Other).then(current),
+                );
             }
         }
     }
@@ -273,7 +282,9 @@ impl ChangeDriver {
 
     /// See [`VoterChanges::shut_down`](super::VoterChanges::shut_down).
     pub fn shut_down(&mut self) {
-        self.is_shutting_down = true;
+        if self.is_leading() {
+            self.role = ReceiverRole::LeaderShuttingDown;
+        }
     }
 
     /// See [`VoterChanges::close`](super::VoterChanges::close).
@@ -281,8 +292,17 @@ impl ChangeDriver {
         self.change_handler.close(leader, &mut self.effect_queue);
     }
 
-    const fn role(&self) -> ReceiverRole {
-        if self.is_shutting_down { ReceiverRole::LeaderShuttingDown } else { ReceiverRole::Leader }
+    /// Closes for good. An append of a node that no longer leads would be no part of the new leader's
+    /// log, so it is withdrawn, and later requests are rejected.
+    pub(super) fn step_down(&mut self, leader: &Leader) {
+        self.close(leader);
+        self.role = ReceiverRole::Other;
+        let effects = &mut self.effect_queue.effects;
+        effects.retain(|it| matches!(it, ChangeEffect::Answer { .. } | ChangeEffect::Resign));
+    }
+
+    pub(super) fn is_leading(&self) -> bool {
+        self.role != ReceiverRole::Other
     }
 }
 

@@ -8,12 +8,12 @@ type ChangeResult = Result<(), ChangeError>;
 /// Your Raft.
 trait Raft {
     fn log(&self) -> &ControlLog;
-    /// Appends one control batch at the end of the log, and reports it to `log`.
+    /// Appends one control batch at the end of the log, and reports it to `log`. If that happens
+    /// later, execute the effects again then. If it fails, step down.
     fn append(&mut self, records: &[ControlRecord]);
     /// Sends `ApiVersions`. The outcome goes to `VoterChanges::probed`.
     fn probe(&mut self, id: ProbeId, endpoint: Endpoint);
     fn respond(&mut self, to: RequestId, result: ChangeResult, leader: Option<CurrentLeader>);
-    /// Steps down, and then calls `VoterChanges::close`.
     fn resign(&mut self);
 }
 

@@ -315,8 +315,9 @@ impl Cluster {
         }
         event.report(&mut changes, &self.nodes[leader].log, self.now).unwrap();
         execute_effects(&mut changes, &mut self.nodes[leader]).unwrap();
-        self.check_description(leader, &changes);
         if !is_deposed {
+            // Only a leader describes the quorum. A closed one no longer reads the log.
+            self.check_description(leader, &changes);
             // An append that changes the voters can commit records too.
             self.commit(leader);
             self.leaders.insert(leader, changes);
