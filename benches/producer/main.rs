@@ -21,6 +21,7 @@ mod partition;
 mod snapshot;
 #[path = "../support/timing.rs"]
 mod timing;
+mod transactions;
 
 fn main() {
     let mut criterion = timing::criterion();
@@ -30,5 +31,6 @@ fn main() {
     expiry::bench(&mut criterion);
     partition::bench(&mut criterion);
     snapshot::bench(&mut criterion);
+    transactions::bench(&mut criterion);
     criterion.final_summary();
 }

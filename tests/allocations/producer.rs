@@ -4,12 +4,12 @@
 use crate::allocations;
 use crate::one_batch::OneBatch as _;
 use bytes::Bytes;
-use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
-    Attempt, BatchHeader, Content, EndMarker, MarkerKind, Origin, ProducerBatch, ProducerConfig,
-    ProducerConnection, ProducerStates, ProducerVerdict, SnapshotEntry, TransactionVersion, Verify,
-    encode_records,
+    Attempt, BatchHeader, Content, EndMarker, LogValidator, MarkerKind, Origin, ProduceOptions,
+    ProducerBatch, ProducerConfig, ProducerConnection, ProducerEvent, ProducerQueue,
+    ProducerStates, ProducerVerdict, SnapshotEntry, TransactionVersion, Verify, encode_records,
 };
+use kafka_coordination::{Monotonic, Timestamp, TopicId, WriteOutcome};
 
 const NOW: Timestamp = Timestamp::from_millis(1_000);
 const PRODUCER_COUNTS: [i64; 3] = [1, 1_000, 100_000];
@@ -263,5 +263,39 @@ fn the_notes_of_a_connection_stay_within_their_bound_whatever_its_client_sends()
         });
         println!("at most {} bytes if each {failure_interval}th batch fails", memory.bytes_max);
         assert!(memory.bytes_max <= (NOTES_MAX * NOTE_BYTES).unsigned_abs(), "{memory:?}");
+    }
+}
+
+#[test]
+fn a_batch_that_is_stored_unchanged_is_validated_in_place_and_copied_once() {
+    let (mut connection, mut queue) = (ProducerConnection::new(), ProducerQueue::new(1));
+    let replay = queue.begin_load(0, NOW).unwrap();
+    queue.finish_load(replay, 0).unwrap();
+    queue.set_leadership(Some(0));
+    let (at, validator) = (Monotonic::from_millis(0), LogValidator::default());
+    let options = ProduceOptions { acks: 1, transactional_id: None, timeout_ms: 1 };
+    for base_sequence in (0..1_000).step_by(100) {
+        let header = BatchHeader::new(NOW);
+        let header = BatchHeader { producer_id: 7, producer_epoch: 0, base_sequence, ..header };
+        let records = [(&b"key"[..], Some(&[0; 100][..])); 100];
+        // The frame of a request shares the batch's buffer.
+        let frame = Bytes::from(encode_records(header, records).unwrap());
+        let (bytes, mut batch) = (frame.clone(), None);
+        let validation = allocations(|| {
+            let mut request = connection.begin_request(12).unwrap();
+            let checked = request.check(TopicId::ZERO, Some("orders"), 0, bytes).unwrap();
+            batch = checked.validate(&validator, NOW, &mut |_, _| None).ok();
+        });
+        let storing = allocation_counter::measure(|| {
+            assert!(queue.submit((), batch.unwrap(), &options));
+            let write = queue.next_write(base_sequence.into(), usize::MAX, at, NOW).unwrap();
+            queue.finish_write(write, WriteOutcome::Stored, at, NOW);
+            queue.set_high_watermark((base_sequence + 100).into());
+            assert!(matches!(queue.next_event(), Some(ProducerEvent::Respond((), Ok(_)))));
+        });
+        // The first batches make room in the tables.
+        if base_sequence >= 500 {
+            assert_eq!((validation, storing.bytes_total), (0, frame.len() as u64));
+        }
     }
 }

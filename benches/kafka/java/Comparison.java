@@ -54,6 +54,21 @@ public final class Comparison {
                 "FetchCache.accepted", "fetch", "cache/incremental fetch accepted/#", 10_000),
             new Operation("fetcher's request, # partitions",
                 "Fetcher.build", "fetch", "fetcher/repeated/#/0%", 1_000)),
+        new Table("a whole produce",
+            new Operation("batch, records: #",
+                "Produces.uncompressed", "produce", "produce/uncompressed/#", 1, 100, 1_000),
+            new Operation("batch, records: #, in a transaction",
+                "Produces.transactional", "produce", "produce/transactional/#", 100),
+            new Operation("batch, records: #, with keys and three headers",
+                "Produces.headers", "produce", "produce/headers/#", 100),
+            new Operation("batch, records: #, of 10,000 bytes",
+                "Produces.large", "produce", "produce/large/#", 10),
+            new Operation("batch, records: #, of 0 to 400 bytes",
+                "Produces.mixed", "produce", "produce/mixed/#", 500),
+            new Operation("batch, records: #, LZ4",
+                "Produces.lz4", "produce", "produce/lz4/#", 1, 100, 1_000),
+            new Operation("batch, records: #, Zstandard",
+                "Produces.zstd", "produce", "produce/zstd/#", 1, 100, 1_000)),
         new Table("`ProducerStates`",
             new Operation("batch in order, # producers",
                 "ProducerStates.inOrder", "producer", "append/in order/#", 1_000, 1_000_000),
@@ -212,8 +227,8 @@ public final class Comparison {
             // The GC options of Kafka's start script.
             .jvmArgs("-Xms" + heap, "-Xmx" + heap, "-XX:+AlwaysPreTouch", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
                 "-XX:InitiatingHeapOccupancyPercent=35",
-                // JMH would print a warning for each fork.
-                "--sun-misc-unsafe-memory-access=allow")
+                // JMH and the codecs would print a warning for each fork.
+                "--sun-misc-unsafe-memory-access=allow", "--enable-native-access=ALL-UNNAMED")
             .shouldFailOnError(true)
             .verbosity(VerboseMode.SILENT)
             .build()).runSingle().getPrimaryResult().getStatistics().getPercentile(50);
@@ -223,7 +238,11 @@ public final class Comparison {
     private static double crate(Operation operation, int size) throws IOException, InterruptedException {
         String name = operation.crate.replace("#", Integer.toString(size));
         // With `wire`, the build takes several times as long.
-        String features = operation.bench.equals("partition") ? "wire" : "";
+        String features = switch (operation.bench) {
+            case "partition" -> "wire";
+            case "produce" -> "codecs";
+            default -> "";
+        };
         Process bench = new ProcessBuilder("cargo", "bench", "--quiet", "--features", features, "--bench",
             operation.bench, "--", "--list", "--exact", name)
             .redirectError(ProcessBuilder.Redirect.INHERIT)
