@@ -1,5 +1,7 @@
 //! Reading untrusted bytes.
 
+use core::hint::cold_path;
+
 /// A decoding error. Each format converts it into its own error type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(unnameable_types, reason = "used by the supertrait that seals `Element`")]
@@ -83,24 +85,43 @@ impl<'a> Reader<'a> {
     }
 
     /// An unsigned varint. Bits of the fifth byte beyond 32 are dropped, as Kafka does.
-    #[inline]
+    #[inline(always)]
+    #[allow(clippy::cast_possible_truncation, reason = "as documented")]
     pub(crate) fn uvarint(&mut self, field: &'static str) -> Result<u32, Malformed> {
-        // Fast path: nearly every varint is one byte.
-        if let [byte @ 0..0x80, rest @ ..] = self.0 {
-            self.0 = rest;
-            return Ok(u32::from(*byte));
-        }
-        self.multibyte_uvarint(field)
+        self.unsigned(u32::BITS, field).map(|value| value as u32)
     }
 
+    /// An unsigned varint of a type with `bits` bits.
+    #[inline(always)]
+    fn unsigned(&mut self, bits: u32, field: &'static str) -> Result<u64, Malformed> {
+        // Nearly every varint has one or two bytes.
+        let value;
+        (value, self.0) = match self.0 {
+            [low @ 0..0x80, rest @ ..] => (u64::from(*low), rest),
+            [low, high @ 0..0x80, rest @ ..] => {
+                (u64::from(low & 0x7f) | u64::from(*high) << 7, rest)
+            }
+            _ => {
+                cold_path();
+                self.long_unsigned(bits, field)?
+            }
+        };
+        Ok(value)
+    }
+
+    /// Returns the value, and the bytes behind it.
     #[inline]
-    fn multibyte_uvarint(&mut self, field: &'static str) -> Result<u32, Malformed> {
+    fn long_unsigned(
+        mut self,
+        bits: u32,
+        field: &'static str,
+    ) -> Result<(u64, &'a [u8]), Malformed> {
         let mut value = 0;
-        for shift in [0, 7, 14, 21, 28] {
+        for shift in (0..bits).step_by(7) {
             let [byte] = self.array(field)?;
-            value |= u32::from(byte & 0x7f) << shift;
+            value |= u64::from(byte & 0x7f) << shift;
             if byte < 0x80 {
-                return Ok(value);
+                return Ok((value, self.0));
             }
         }
         Err(Malformed::VarintTooLong { field })
@@ -116,15 +137,8 @@ impl<'a> Reader<'a> {
     /// A zigzag varlong.
     #[inline(always)]
     pub(crate) fn varlong(&mut self, field: &'static str) -> Result<i64, Malformed> {
-        let mut value = 0;
-        for shift in (0..u64::BITS).step_by(7) {
-            let [byte] = self.array(field)?;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed());
-            }
-        }
-        Err(Malformed::VarintTooLong { field })
+        let value = self.unsigned(u64::BITS, field)?;
+        Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
     }
 
     /// Converts a non-flexible length. Any negative length means null.

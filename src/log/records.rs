@@ -206,7 +206,7 @@ impl CompressedRecords<'_> {
         }
         self.fill(length_bytes + length)?;
         let bytes = self.buffer.get(self.consumed..).unwrap_or_default();
-        let record = self.parser.read_from(bytes)?;
+        let (record, _) = self.parser.read_from(bytes)?;
         self.consumed += length_bytes + length;
         Ok(Some(record.into()))
     }
