@@ -46,7 +46,7 @@ impl StepwiseCheckpoint {
     fn push(&mut self, buffer: Vec<u8>) {
         // A host may take a write of no bytes for a failure.
         if !buffer.is_empty() {
-            self.checksum = crc32c::crc32c_append(self.checksum, &buffer);
+            self.checksum = crate::codec::crc32c_append(self.checksum, &buffer);
             self.body.push(buffer.into());
         }
     }

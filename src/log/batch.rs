@@ -3,7 +3,7 @@
 //! All start with an offset, a length, four more bytes and the magic byte. In the formats 0 and 1
 //! the offset is the last one, and the four bytes are a CRC-32 of everything after them.
 
-use crc::{CRC_32_ISO_HDLC, Crc};
+use hashcrew::crc::crc32_iso_hdlc;
 
 use crate::codec::{
     BATCH_HEADER_SIZE, BatchHeader, LOG_OVERHEAD, MAGIC, MAGIC_POSITION, MIN_BATCH_LENGTH_V0,
@@ -90,7 +90,6 @@ impl BatchSummary {
     /// # Errors
     /// [`RecordBatchError::Incomplete`], [`RecordBatchError::Checksum`].
     pub fn check_checksum(&self, bytes: &[u8]) -> Result<(), RecordBatchError> {
-        static LEGACY_CRC: Crc<u32> = Crc::<u32>::new(&CRC_32_ISO_HDLC);
         let (needed, available) = (self.size_bytes as usize, bytes.len());
         let batch =
             bytes.get(..needed).ok_or(RecordBatchError::Incomplete { needed, available })?;
@@ -99,7 +98,7 @@ impl BatchSummary {
         } else {
             let mut fields = Reader::new(batch);
             fields.take(LOG_OVERHEAD, "offset and length")?;
-            (fields.int32("crc")?.cast_unsigned(), LEGACY_CRC.checksum(fields.rest()))
+            (fields.int32("crc")?.cast_unsigned(), crc32_iso_hdlc(fields.rest()))
         };
         if expected != actual {
             return Err(RecordBatchError::Checksum { expected, actual });

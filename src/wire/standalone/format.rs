@@ -224,7 +224,7 @@ impl Sealer {
                 return None;
             }
             bytes = bytes.saturating_sub(buffer.len());
-            self.checksum = crc32c::crc32c_append(self.checksum, buffer);
+            self.checksum = crate::codec::crc32c_append(self.checksum, buffer);
             self.checked += 1;
         }
         set_field(&mut self.frame, CHECKSUM_POSITION, self.checksum);
