@@ -9,7 +9,7 @@ use kafka_coordination::producer::{
 #[cfg(feature = "serde")]
 #[test]
 fn every_field_of_a_stored_state_is_read() {
-    use kafka_coordination::{fetch, group, producer, topology, transaction};
+    use kafka_coordination::{fetch, producer, topic_hash, topology, transaction};
     use serde_json::Value;
 
     fn check<T: serde::Serialize + serde::de::DeserializeOwned>(stored: &str) {
