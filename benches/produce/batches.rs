@@ -55,7 +55,8 @@ fn record(kind: &str, index: u32) -> Vec<u8> {
     };
     let field = |seed, length| [varint(length), text(seed, length)].concat();
     // The attributes and the timestamp delta are 0, and the length of a null key is -1.
-    let mut fields = vec![vec![0, 0], varint(index), key.map_or(vec![1], |it| field(index, it))];
+    let mut fields =
+        vec![vec![0, 0], varint(index), key.map_or_else(|| vec![1], |it| field(index, it))];
     fields.extend([field(index, value), varint(headers.len() as u32)]);
     for (seed, &(key, value)) in (index..).zip(headers) {
         fields.extend([field(seed, key), field(seed, value)]);

@@ -267,7 +267,9 @@ fn a_batch_of_an_old_format_is_delivered() {
     // The header of the format 1 has only the last offset, and then the length.
     let mut old = [0_u8; 34];
     (old[7], old[11], old[16]) = (2, 22, 1);
-    let checksum = crc::Crc::<u32>::new(&crc::CRC_32_ISO_HDLC).checksum(&old[16..]);
+    let mut crc = flate2::Crc::new();
+    crc.update(&old[16..]);
+    let checksum = crc.sum();
     old[12..16].copy_from_slice(&checksum.to_be_bytes());
     leader.log(a(0)).batches.insert(2, Bytes::copy_from_slice(&old));
     let response = serve(leader, fetch("m", 0, &[0]));
