@@ -167,10 +167,10 @@ class Servers:
 
 
 def server(report: Report, program: Path, directory: Path) -> None:
-    """The first commands of crates/quorum/docs/guide.md run. Then the example `kraft_server` elects a leader with too many
-    connections, and 250 clients write through a kill of its leader. A disk hangs, a log cannot be written, clients
-    crowd nodes that may open 256 files, all nodes are killed, a node joins, another one loses its records and joins
-    again, `kafka-metadata-quorum` removes the leader, and the next one hangs. No acknowledged write is lost.
+    """The first commands of crates/quorum/docs/guide.md run. Then the example `kraft_server` elects a leader with too
+    many connections, and 250 clients write through a kill of its leader. A disk hangs, a log cannot be written,
+    clients crowd nodes that may open 256 files, all nodes are killed, a node joins, another one loses its records and
+    joins again, `kafka-metadata-quorum` removes the leader, and the next one hangs. No acknowledged write is lost.
     """
     follow_guide(report, program, directory)
     servers = Servers(program, directory)
