@@ -157,7 +157,7 @@ impl Replay {
         step.check_all_read()
     }
 
-    /// Takes back the group epoch that a reset of offsets has in the crate and not in Kafka, so that
+    /// Undoes the group epoch that a reset of offsets has in the crate and not in Kafka, so that
     /// the comparison goes on. An epoch that was not bumped by exactly 1 then differs from Kafka's.
     fn undo_epoch_bump(&mut self, group_id: &str, first_record: usize) {
         const GROUP_EPOCH_KEY: [u8; 2] = [0, 11];
