@@ -103,7 +103,7 @@ impl<T> Slab<T> {
     }
 
     /// The allocated bytes that no entry uses. O(1).
-    #[cfg(any(feature = "coordinators", test))]
+    #[cfg(any(feature = "access", feature = "coordinators", test))]
     pub(crate) const fn spare_bytes(&self) -> usize {
         (self.slots.capacity() - self.slots.len() + self.free_keys.len()) * size_of::<Option<T>>()
             + self.free_keys.capacity() * size_of::<u32>()
