@@ -506,8 +506,8 @@ impl UnreplicatedQueue {
             if self.first().is_some_and(|it| it.first_offset == first_offset) {
                 self.min_queue.pop_front();
             }
+            self.trim();
         }
-        self.trim();
     }
 
     /// The transaction with the lowest first offset.
