@@ -29,6 +29,9 @@ public final class Comparison {
     /** Ends the name of an operation whose ratio would only reflect the chosen size. */
     private static final String CONSTANT_COST = ", O(1)";
 
+    /** The batches of a producer in the crate's checkpoint. Kafka's snapshot has one. */
+    private static final int CHECKPOINT_BATCHES = 5;
+
     private record Table(String title, Operation... operations) {}
 
     /** Times in nanoseconds. */
@@ -87,11 +90,15 @@ public final class Comparison {
                 "Voters.toBytes", "kraft", "voters/to bytes/#", 3),
             new Operation("# voters from the bytes of a record",
                 "Voters.fromBytes", "kraft", "voters/from bytes/#", 3)),
-        new Table("`group`",
+        new Table("`topic_hash`",
             new Operation("hash of a topic of # partitions",
                 "Hashes.topic", "group", "topic/cold rack cache/3 brokers/#", 100),
             new Operation("hash of a group of # unchanged topics, O(1)",
-                "Hashes.group", "group", "group/hash/#", 1_000),
+                "Hashes.group", "group", "group/hash/#", 1_000)),
+        new Table("`topology`",
+            new Operation("heartbeat in topology backoff, # streams groups",
+                "TopologyWindows.inAWindow", "topology", "topology heartbeat/in backoff/#", 1_000_000)),
+        new Table("`group`",
             new Operation("heartbeat of a consumer, # groups",
                 "ConsumerGroups.heartbeat", "group", "consumer/heartbeat/#", 1_000),
             new Operation("heartbeat in a streams group of # members, O(1)",
@@ -114,9 +121,6 @@ public final class Comparison {
                 "TaskAssignors.first", "group", "sticky/first assignment/#", 10, 500),
             new Operation("sticky task assignor, one of # members has left",
                 "TaskAssignors.oneLeft", "group", "sticky/one member left/#", 10, 500)),
-        new Table("`topology`",
-            new Operation("heartbeat in topology backoff, # streams groups",
-                "TopologyWindows.inAWindow", "topology", "topology heartbeat/in backoff/#", 1_000_000)),
         new Table("other modules",
             new Operation("stored log: find an offset, records in a batch: #",
                 "StoredLogs.findOffset", "log", "log/find offset/#", 1, 100),
@@ -190,15 +194,21 @@ public final class Comparison {
         for (Operation operation : table.operations) {
             for (int size : operation.sizes) {
                 String name = operation.name.replace("#", String.format(Locale.ROOT, "%,d", size));
-                if (name.contains(filter)) {
-                    rows.add(row(name, operation, size));
+                if (!name.contains(filter)) {
+                    continue;
+                }
+                List<Round> rounds = measure(name, operation, size);
+                rows.add(row(name, rounds));
+                if (name.endsWith("checkpoint")) {
+                    rows.add(row("the same for each stored batch",
+                        rounds.stream().map(it -> new Round(it.kafka / size, it.crate / size / CHECKPOINT_BATCHES)).toList()));
                 }
             }
         }
         return rows;
     }
 
-    private String row(String name, Operation operation, int size) throws Exception {
+    private List<Round> measure(String name, Operation operation, int size) throws Exception {
         List<Round> rounds = new ArrayList<>();
         while (rounds.size() < roundCount) {
             Round round = new Round(kafka(operation, size), crate(operation, size));
@@ -206,6 +216,10 @@ public final class Comparison {
             System.err.printf(Locale.ROOT, "%s, round %d of %d: Kafka %.1f ns, crate %.1f ns, ratio %.2f%n",
                 name, rounds.size(), roundCount, round.kafka, round.crate, round.overCrate());
         }
+        return rounds;
+    }
+
+    private static String row(String name, List<Round> rounds) {
         String ratio = name.endsWith(CONSTANT_COST) ? "O(1)" : digits(median(rounds, Round::overCrate)) + "×";
         return String.format("| %s | %s | %s | %s |", name.replace(CONSTANT_COST, ""),
             time(median(rounds, Round::kafka)), time(median(rounds, Round::crate)), ratio);
