@@ -295,10 +295,18 @@ impl<T: Named<N>, K: Copy + From<u32> + Into<u32>, N: AsRef<[u8]> + ?Sized> Name
     }
 
     fn add_to_index(&mut self, key: u32) {
-        let Self { entries, index, hasher, .. } = self;
-        let hash =
-            |&key: &u32| entries.get(key).map_or(0, |it| hash_name(hasher, it.name().as_ref()));
-        index.insert_unique(hash(&key), key, hash);
+        let hash = Self::hash_by_key(&self.entries, &self.hasher);
+        self.index.insert_unique(hash(&key), key, hash);
+    }
+
+    /// Makes room in the index for this many more entries.
+    #[cfg(feature = "coordinators")]
+    pub(crate) fn reserve(&mut self, additional: usize) {
+        self.index.reserve(additional, Self::hash_by_key(&self.entries, &self.hasher));
+    }
+
+    fn hash_by_key(entries: &Slab<T>, hasher: &FixedState) -> impl Fn(&u32) -> u64 {
+        |&key| entries.get(key).map_or(0, |it| hash_name(hasher, it.name().as_ref()))
     }
 
     pub(crate) fn remove(&mut self, key: K) -> Option<T> {

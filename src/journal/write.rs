@@ -186,10 +186,11 @@ impl Records {
         RecordsSize { count: self.count, bytes: self.bytes.len() }
     }
 
-    /// Copies the records that were added between two calls of `size`.
-    pub(crate) fn slice(&self, from: RecordsSize, to: RecordsSize) -> Self {
-        let bytes = self.bytes.get(from.bytes..to.bytes).unwrap_or_default().into();
-        Self { bytes, count: to.count - from.count }
+    /// Removes the records that were added since a call of `size`. Neither part has spare capacity.
+    pub(crate) fn split_off(&mut self, at: RecordsSize) -> Self {
+        let bytes = self.bytes.split_off(at.bytes);
+        self.bytes.shrink_to_fit();
+        Self { bytes, count: core::mem::replace(&mut self.count, at.count) - at.count }
     }
 
     pub(crate) const fn is_empty(&self) -> bool {

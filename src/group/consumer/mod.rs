@@ -16,6 +16,7 @@ pub use describe::{ConsumerGroupDescription, ConsumerGroupState, ConsumerMemberD
 pub use reconcile::{
     CurrentAssignment, MemberTarget, OwnedPartition, OwnedReport, may_commit, reconcile,
 };
+pub(crate) use regex::RegexMatches;
 pub use regex::ResolvedExpressions;
 pub use request::{
     ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, TopicExpression,

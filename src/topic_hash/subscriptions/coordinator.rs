@@ -28,6 +28,11 @@ impl Subscriptions {
         image.offset() < self.newest_offset
     }
 
+    /// Makes room for this many topics in all, since each growth of the index hashes all names again.
+    pub(crate) fn reserve_total(&mut self, topics: usize) {
+        self.topics.reserve(topics.saturating_sub(self.topics.len()));
+    }
+
     /// Adds one topic to a group, or removes it. O(log topics) comparisons.
     pub(crate) fn set_topic(
         &mut self,
@@ -43,7 +48,7 @@ impl Subscriptions {
         let mut removed = None;
         match entry.topics.binary_search_by(|&topic| compare_names(name_of(topic), name)) {
             Err(index) if is_subscribed => {
-                let topic = topics.find_or_insert(name, || Topic::new(name));
+                let topic = topics.find_or_insert(name, || Topic::new(name.into()));
                 if let Some(topic) = topics.existing_mut(topic) {
                     topic.groups.insert(key);
                 }

@@ -10,7 +10,7 @@ use super::{Budget, Pattern};
 use crate::authorization::{Operation, Resource};
 use crate::broker::GroupShard;
 use crate::events::warn;
-use crate::group::{GroupEnv, ResolvedExpressions};
+use crate::group::{GroupEnv, RegexMatches};
 use crate::metadata::{ClusterImage, MetadataImage as _};
 use crate::time::Timestamp;
 use crate::topic::TopicName;
@@ -268,35 +268,29 @@ impl Resolution {
         true
     }
 
-    fn report(&self, shard: &mut GroupShard, env: &mut GroupEnv<'_>) {
+    fn report(self, shard: &mut GroupShard, env: &mut GroupEnv<'_>) {
         let stored = |regex| shard.as_ref().subscribed_regex_topics(&self.group_id, regex);
-        let mut kept = Vec::new();
-        let mut names: Vec<(&str, Vec<&str>)> = Vec::new();
-        for (regex, outcome) in self.regexes.iter().zip(&self.outcomes) {
-            match (outcome, stored(regex)) {
-                (Outcome::Matched(topics), _) => names.push((regex, as_strs(topics))),
-                (Outcome::Invalid, Some(topics)) => kept.push((&**regex, topics.to_vec())),
+        let mut topics = Vec::new();
+        for (regex, outcome) in self.regexes.iter().zip(self.outcomes) {
+            let names = match (outcome, stored(regex)) {
+                (Outcome::Matched(names), _) => names,
+                (Outcome::Invalid, Some(names)) => names.to_vec(),
                 // It has a subscriber again. Without a result, the group asks for another resolution.
-                (Outcome::Abandoned, Some(_)) => {}
+                (Outcome::Abandoned, Some(_)) => continue,
                 // The group ignores this result, whereas a report without any is a failure.
-                (_, None) => names.push((regex, Vec::new())),
-            }
+                (_, None) => Vec::new(),
+            };
+            topics.push((&**regex, names));
         }
-        names.extend(kept.iter().map(|(regex, topics)| (*regex, as_strs(topics))));
-        let topics: Vec<_> = names.iter().map(|(regex, names)| (*regex, &**names)).collect();
-        let (image_offset, started) = (self.image.offset(), self.started);
-        let resolved = ResolvedExpressions { image_offset, started, topics: &topics };
-        shard.resolved(&self.group_id, Some(&resolved), env);
+        let matches =
+            RegexMatches { image_offset: self.image.offset(), started: self.started, topics };
+        shard.coordinator().matched(&self.group_id, Some(matches), env);
     }
 }
 
 /// The start of a regex, for the log.
 fn shortened(regex: &str) -> &str {
     regex.char_indices().nth(200).map_or(regex, |(end, _)| regex.split_at(end).0)
-}
-
-fn as_strs(names: &[TopicName]) -> Vec<&str> {
-    names.iter().map(TopicName::as_str).collect()
 }
 
 impl fmt::Debug for Resolver {

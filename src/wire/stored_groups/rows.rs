@@ -59,11 +59,12 @@ fn row(tombstone: &[u8], value: &[u8]) -> Vec<u8> {
 /// Whether these adjacent records of one write turn a consumer group into a classic group.
 fn is_downgrade(first: Record<'_>, second: Record<'_>) -> bool {
     use GroupRecord::{ConsumerGroupMetadata, GroupMetadata};
-    match (GroupRecord::decode(first.0, first.1), GroupRecord::decode(second.0, second.1)) {
+    // Values can be large, and the keys suffice.
+    match (GroupRecord::decode(first.0, None), GroupRecord::decode(second.0, None)) {
         (
-            Ok(ConsumerGroupMetadata { group_id: deleted, value: None }),
-            Ok(GroupMetadata { group_id, value: Some(_) }),
-        ) => deleted == group_id,
+            Ok(ConsumerGroupMetadata { group_id: deleted, .. }),
+            Ok(GroupMetadata { group_id, .. }),
+        ) => deleted == group_id && first.1.is_none() && second.1.is_some(),
         _ => false,
     }
 }

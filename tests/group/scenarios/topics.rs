@@ -2,7 +2,7 @@
 
 use super::classic_client::call_without_appending;
 use super::host::{GROUP, Host, REQUEST, join_heartbeat};
-use super::requests::offset;
+use super::requests::{as_strs, names, offset};
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, OffsetToCommit, Offsets, OffsetsConfig, OffsetsEffect,
 };
@@ -41,6 +41,22 @@ fn a_group_keeps_its_epoch_until_a_new_regex_is_resolved() {
     host.consumer_heartbeat(&ConsumerHeartbeat { rack_id: Some("r"), ..request("a|b") });
     host.consumer_heartbeat(&request("a|b"));
     assert_eq!(host.coordinator.stats().epochs, epochs, "a write has failed");
+}
+
+#[test]
+fn a_group_watches_only_the_topics_of_its_last_large_resolution() {
+    let mut host = Host::new(GroupConfig::default());
+    let topics = names("t", 2_000);
+    let topics = as_strs(&topics);
+    host.join_with_regex(GROUP, "m", "t.*");
+    host.resolve_regexes(GROUP, &[("t.*", &topics[..1_999])]);
+    host.resolve_regexes(GROUP, &[("t.*", &topics[1..])]);
+    for (topic, bumps) in [("t-0", 0), ("t-1000", 1), ("t-1999", 1)] {
+        let epochs = host.coordinator.stats().epochs;
+        host.create_topic(topic, 1);
+        host.join_with_regex(GROUP, "m", "t.*");
+        assert_eq!(host.coordinator.stats().epochs - epochs, bumps, "{topic}");
+    }
 }
 
 #[test]
