@@ -3,6 +3,9 @@
 librdkafka's producers send records of 1 kB with `acks=all`, each from a process of its own. Each run has a new broker
 and directory. The two configs take turns, and the script prints the medians of the rounds as a table.
 For the rows of a slow disk, a preloaded library delays each sync. That needs Linux and `cc`.
+
+With `--latency`, one default producer instead sends 5,000 keyed records a second to 12 partitions on the slow disk.
+The script prints the time from `produce` to the delivery report, and fails unless each record is acknowledged.
 """
 
 import argparse
@@ -10,6 +13,7 @@ import os
 import shutil
 import subprocess
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from statistics import median
 from unittest.mock import patch
@@ -30,6 +34,7 @@ LOADS = (
     ("eight that wait for each record", 8, 12, "wait"),
 )
 SLOW_LOADS = (LOADS[1], LOADS[3])
+STEADY_RATE, STEADY_PARTITIONS = 5000, 12
 
 
 def sync_ms() -> float:
@@ -59,25 +64,34 @@ def main() -> None:
     parser.add_argument("--program", type=Path, metavar="PATH", help="a broker that is built already")
     parser.add_argument("--seconds", type=float, default=1.5, metavar="N", help="of one run (1.5)")
     parser.add_argument("--rounds", type=int, default=3, metavar="N", help="of which the median counts (3)")
+    parser.add_argument("--latency", type=float, metavar="SECONDS", help="measure the latency for this long")
     options = parser.parse_args()
     program = options.program or build("broker")
-    limit(RUN_SECONDS)
+    limit(RUN_SECONDS + int(options.latency or 0))
     *python, _ = CONFLUENT.install()
     shutil.rmtree(DIRECTORY, ignore_errors=True)
     DIRECTORY.mkdir(parents=True)
 
-    def rate(disk: dict[str, str], producers: int, partitions: int, mode: str, *flags: str) -> float:
+    def produce(disk: dict[str, str], partitions: int, flags: Sequence[str], script: str, *words: object) -> str:
+        """What a script prints that writes to a new broker."""
         data = DIRECTORY / "data"
         flags = f"--data-dir={data}", f"--topic=load:{partitions}", *flags
         with patch.dict(os.environ, disk):
             broker = Broker(program, DIRECTORY / "broker.log", *flags)
-        words = HERE / "python" / "timed_producers.py", broker.address, producers, partitions, mode, options.seconds
+        words = HERE / "python" / script, broker.address, *words
         printed = subprocess.check_output([*python, *map(str, words)], text=True)
         broker.crash()
         shutil.rmtree(data)
-        return float(printed)
+        return printed
+
+    def rate(disk: dict[str, str], producers: int, partitions: int, mode: str, *flags: str) -> float:
+        words = producers, partitions, mode, options.seconds
+        return float(produce(disk, partitions, flags, "timed_producers.py", *words))
 
     print(f"A sync takes {sync_ms():.2f} ms.\n")
+    if options.latency:
+        print(produce(slow_disk(), STEADY_PARTITIONS, (), "steady_producer.py", STEADY_RATE, options.latency), end="")
+        return
     print("| producers | partitions | records a second | without the sync | share that is left |")
     print("| --- | --- | --- | --- | --- |")
     for disk, suffix, loads in ({}, "", LOADS), (slow_disk(), f", with syncs of {SLOW_SYNC_MS} ms", SLOW_LOADS):
