@@ -1,7 +1,7 @@
 //! The memory and the work that a batch may take.
 
 use crate::batches::{
-    CODECS, HEADER_BYTES, MIB, NOW, batch, compressed, one_record, record_prefix,
+    CODECS, HEADER_BYTES, MIB, NOW, batch, compressed, one_record, record, record_prefix,
     zstd_batch_of_zeros,
 };
 use crate::{STREAMING, lz4, store, store_with};
@@ -9,8 +9,8 @@ use allocation_counter::measure;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::codecs::Codecs;
 use kafka_coordination::log::StreamCodec;
-use kafka_coordination::producer::Compression::{self, Lz4, Snappy, Zstd};
-use kafka_coordination::producer::RecordBatch;
+use kafka_coordination::producer::Compression::{self, Gzip, Lz4, Snappy, Zstd};
+use kafka_coordination::producer::{LogValidator, RecordBatch};
 use lz4_flex::frame::{BlockSize, FrameInfo};
 use std::cell::Cell;
 use std::io::Write;
@@ -21,6 +21,21 @@ fn a_batch_is_decompressed_as_a_stream() {
         let sent = zstd_batch_of_zeros(21, count, size);
         let allocations = measure(|| assert!(store(&sent).is_ok()));
         assert!(allocations.bytes_max < 4 * MIB as u64, "{} bytes", allocations.bytes_max);
+    }
+}
+
+#[test]
+fn validation_allocates_for_the_decoder_and_not_for_the_records() {
+    // The chunk of gzip doubles until it has 32 KiB.
+    for (compression, max) in [(Gzip, 14), (Snappy, 5), (Lz4, 2), (Zstd, 2)] {
+        for count in [1, 100, 100_000] {
+            let records: Vec<_> = (0..count).flat_map(|it| record(it.into())).collect();
+            let sent = batch(compression, count, &compressed(compression, &records));
+            let (validator, mut codecs) = (LogValidator::default(), Codecs::default());
+            let validate = || assert!(validator.validate_with(&sent, 12, NOW, &mut codecs).is_ok());
+            let allocations = measure(validate).count_total;
+            assert!(allocations <= max, "{compression:?}, {count} records: {allocations}");
+        }
     }
 }
 
