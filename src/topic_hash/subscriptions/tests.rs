@@ -73,7 +73,7 @@ fn a_change_of_a_single_topic_has_the_same_hashes_as_a_new_subscription() {
                     changed.metadata_hash("g", &image);
                     let mut replaced = changed.clone();
                     changed.set_topic("g", name, is_subscribed, retention);
-                    replaced.replace("g", names_in(new_set), retention);
+                    replaced.replace("g", names_in(new_set), |&name| name.into(), retention);
                     assert!(changed.is_consistent() && changed.export().eq(replaced.export()));
                     assert!(changed.topic_hashes().eq(replaced.topic_hashes()));
                     assert_eq!(
