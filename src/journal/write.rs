@@ -186,11 +186,14 @@ impl Records {
         RecordsSize { count: self.count, bytes: self.bytes.len() }
     }
 
-    /// Removes the records that were added since a call of `size`. Neither part has spare capacity.
+    /// Removes the records that were added since a call of `size`.
     pub(crate) fn split_off(&mut self, at: RecordsSize) -> Self {
         let bytes = self.bytes.split_off(at.bytes);
-        self.bytes.shrink_to_fit();
         Self { bytes, count: core::mem::replace(&mut self.count, at.count) - at.count }
+    }
+
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.bytes.shrink_to_fit();
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
