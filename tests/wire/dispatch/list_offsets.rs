@@ -139,11 +139,13 @@ fn a_consumer_needs_describe_on_each_topic() {
 }
 
 #[test]
-fn a_replica_id_needs_cluster_action_in_place_of_describe() {
+fn a_replica_id_without_cluster_action_counts_as_a_consumer() {
     let mut host = start();
-    for replica_id in [2, -2] {
+    for replica_id in [0, 2, -2] {
         let request = list(&[("orders", 0, -1)]).with_replica_id(replica_id.into());
         host.coordinators.authorizer = |operation, _| operation != Operation::ClusterAction;
+        assert_eq!(serve(&host, 7, request.clone()), [(OK, -1, 4, 5)], "as for a consumer");
+        host.coordinators.authorizer = |_, _| false;
         assert_eq!(serve(&host, 7, request.clone()), [failed(TopicAuthorizationFailed)]);
         host.coordinators.authorizer = |operation, resource| {
             (operation, resource) == (Operation::ClusterAction, Resource::Cluster)
