@@ -49,9 +49,10 @@ fn the_requests_of_a_refused_write_are_stored_in_order_and_once() {
     assert_eq!(results(replies, log), [Err(KafkaStorageError); 3]);
 
     let (replies, write) = begin(order, log, [(7, 1), (7, 0), (7, 1), (7, 0), (7, 3)]);
-    assert_eq!(results(replies, log), [Err(NotEnoughReplicas); 2]);
+    assert_eq!(results(replies, log), [Err(NotEnoughReplicas)]);
     let replies = write.unwrap().written(log, 500..502, NOW);
-    assert_eq!(results(replies, log), [Ok(500), Ok(501), Ok(500)]);
+    let left_out = Err(ErrorCode::OutOfOrderSequenceNumber);
+    assert_eq!(results(replies, log), [Ok(500), Ok(501), Ok(500), left_out]);
 
     let (replies, write) = begin(order, log, [(7, 1)]);
     assert!(write.is_none());
