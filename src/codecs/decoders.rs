@@ -14,6 +14,7 @@ use zstd::zstd_safe::{self, DCtx, InBuffer, OutBuffer};
 use super::Codecs;
 use super::stream::{CHUNK_BYTES, ChunkReader, FillChunk, invalid, too_large};
 use crate::codec::Compression;
+use crate::producer::{LZ4_INDEPENDENT_BLOCKS, LZ4_MAGIC};
 
 /// The header of snappy-java's stream format: magic bytes, version, and minimum compatible version.
 pub(super) const XERIAL_HEADER: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
@@ -21,10 +22,8 @@ const XERIAL_MAGIC: &[u8] = XERIAL_HEADER.split_at(8).0;
 /// No snappy block expands by more: 3 bytes copy at most 64.
 const SNAPPY_MAX_RATIO: usize = 22;
 
-const LZ4_MAGIC: &[u8] = b"\x04\x22\x4d\x18";
 /// Bits of the FLG byte of an LZ4 frame.
 const LZ4_VERSION: u8 = 1 << 6;
-const LZ4_INDEPENDENT_BLOCKS: u8 = 1 << 5;
 const LZ4_BLOCK_CHECKSUMS: u8 = 1 << 4;
 const LZ4_CONTENT_SIZE: u8 = 1 << 3;
 const LZ4_CONTENT_CHECKSUM: u8 = 1 << 2;

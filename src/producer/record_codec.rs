@@ -6,6 +6,10 @@ use super::log_error::LogError;
 use crate::codec::{BATCH_HEADER_SIZE, Compression, Record, RecordBatch, Records};
 use crate::time::Timestamp;
 
+pub(crate) const LZ4_MAGIC: &[u8] = b"\x04\x22\x4d\x18";
+/// A bit of the FLG byte, which follows the magic number of an LZ4 frame.
+pub(crate) const LZ4_INDEPENDENT_BLOCKS: u8 = 1 << 5;
+
 const NOT_REENCODED: LogError =
     LogError::invalid("the records need consecutive offsets, and the topic's compression");
 
@@ -15,6 +19,19 @@ const NOT_REENCODED: LogError =
 ///
 /// The feature `codecs` has all four codecs: `&mut |compression, bytes|
 /// codecs.decompress_to_vec(compression, bytes).ok()`, with a `codecs::Codecs`.
+///
+/// One batch that Java's consumer cannot read stops each such consumer of its partition. So a function of
+/// your own must accept what that consumer reads, and refuse all else:
+///
+/// | codec | accept | refuse |
+/// | --- | --- | --- |
+/// | gzip | several members in a row | a wrong checksum or a truncated member |
+/// | Snappy | one raw block, and the framing of snappy-java, which Java's producer sends and the crate `snap` does not know | Snappy's own frame format |
+/// | LZ4 | one frame of independent blocks | a block that ends too soon after a match. `lz4_flex` accepts it, so give the blocks to the crate `lz4`. The validation refuses linked blocks itself. |
+/// | Zstandard | several frames in a row, with windows of up to 128 MiB | a match beyond the frame's window. libzstd finds it only with a new context, as a stream, and with Java's output buffer of 16 KiB. |
+///
+/// `None` becomes `INVALID_RECORD`, after which no producer splits its batch. So choose a limit that ordinary
+/// batches stay below, such as 128 MiB, or implement [`RecordCodec`] and return `MESSAGE_TOO_LARGE`.
 ///
 /// A few kilobytes can expand to gigabytes, so a function of your own must stop reading at the
 /// limit. With the crate `flate2`:
@@ -29,7 +46,6 @@ const NOT_REENCODED: LogError =
 /// let decompress: Decompress<'_> = &mut |compression, bytes| {
 ///     let decoder = match compression {
 ///         Compression::Gzip => MultiGzDecoder::new(bytes),
-///         // The crates `snap`, `lz4_flex` and `zstd` have the others.
 ///         _ => return None,
 ///     };
 ///     let mut records = Vec::new();
@@ -106,6 +122,12 @@ pub trait RecordCodec {
     ) -> Result<Vec<u8>, LogError>;
 }
 
+fn has_linked_lz4_blocks(batch: &RecordBatch<'_>) -> bool {
+    let frame = batch.bytes().get(BATCH_HEADER_SIZE..).and_then(|it| it.strip_prefix(LZ4_MAGIC));
+    batch.header().compression == Compression::Lz4
+        && frame.and_then(<[u8]>::first).is_some_and(|flags| flags & LZ4_INDEPENDENT_BLOCKS == 0)
+}
+
 /// A [`RecordCodec`] that decompresses records, but cannot re-encode them.
 pub(crate) struct DecompressOnlyCodec<'a>(pub(crate) Decompress<'a>);
 
@@ -115,6 +137,10 @@ impl RecordCodec for DecompressOnlyCodec<'_> {
         batch: &RecordBatch<'_>,
         each: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
     ) -> Result<(), LogError> {
+        // LZ4's libraries read linked blocks, but such a batch would stop each Java consumer.
+        if has_linked_lz4_blocks(batch) {
+            return Err(LogError::invalid("the LZ4 frame has linked blocks"));
+        }
         with_records(batch, self.0, |mut records| records.try_for_each(|it| each(it?.into())))
     }
 

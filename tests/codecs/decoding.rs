@@ -16,6 +16,23 @@ fn corrupt_end(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
+fn linked_lz4_blocks_are_refused_also_if_the_hosts_own_decoder_reads_them() {
+    use lz4_flex::frame::{BlockMode, FrameDecoder};
+    let modes =
+        [(BlockMode::Independent, None), (BlockMode::Linked, Some(ErrorCode::InvalidRecord))];
+    for (mode, expected) in modes {
+        let sent = batch(Lz4, 2, &lz4(FrameInfo::new().block_mode(mode)));
+        let validator = kafka_coordination::producer::LogValidator::default();
+        let valid = validator.validate(&sent, 12, crate::NOW, &mut |_, bytes| {
+            let mut records = Vec::new();
+            std::io::copy(&mut FrameDecoder::new(bytes), &mut records).unwrap();
+            Some(records)
+        });
+        assert_eq!(valid.err().map(|it| it.code()), expected, "{mode:?}");
+    }
+}
+
+#[test]
 fn batches_that_kafkas_consumers_cannot_read_are_rejected() {
     let (records, zstd) = (two_records(), compressed(Zstd, &two_records()));
     let (frame, gzip) = (compressed(Lz4, &records), compressed(Gzip, &records));
