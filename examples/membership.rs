@@ -45,7 +45,6 @@ struct Membership {
 
 struct State {
     groups: GroupCoordinator,
-    /// Each new `SystemClock` starts at 0, so this one is kept.
     clock: SystemClock,
     /// Classic groups need no topics, so it stays empty.
     image: ClusterImage,

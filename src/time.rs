@@ -6,7 +6,10 @@
 //! which read the time and pass it in.
 
 #[cfg(feature = "std")]
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::{
+    sync::OnceLock,
+    time::{Instant, SystemTime, UNIX_EPOCH},
+};
 
 /// A point on the host's monotonic clock, in milliseconds from any fixed origin.
 ///
@@ -93,12 +96,8 @@ impl<C: Clock + ?Sized> Clock for &C {
     }
 }
 
-/// The operating system's clocks. The monotonic clock starts at zero when this value is created,
-/// and copies share that origin.
-///
-/// A clock that is created for each reading always returns zero. No deadline then expires: groups
-/// never finish a rebalance, and abandoned fetch sessions are never evicted. Create one clock when
-/// the process starts, and keep or copy it.
+/// The operating system's clocks. The monotonic time starts at zero when the process creates its
+/// first such value, and all of them share that origin.
 ///
 /// ```
 /// use kafka_coordination::{Clock, SystemClock};
@@ -118,9 +117,10 @@ pub struct SystemClock {
 
 #[cfg(feature = "std")]
 impl SystemClock {
-    /// A clock whose monotonic origin is now. Call it once, and not for each reading.
+    /// A clock that agrees with every other one of the process.
     pub fn new() -> Self {
-        Self { origin: Instant::now() }
+        static ORIGIN: OnceLock<Instant> = OnceLock::new();
+        Self { origin: *ORIGIN.get_or_init(Instant::now) }
     }
 }
 
@@ -225,6 +225,15 @@ mod tests {
         assert_eq!((clock.monotonic(), clock.timestamp()), (Monotonic(10), Timestamp(40)));
         clock.advance(-30);
         assert_eq!((clock.monotonic(), clock.timestamp()), (Monotonic(-20), Timestamp(10)));
+    }
+
+    #[test]
+    #[cfg(feature = "std")]
+    fn a_later_system_clock_is_not_behind_an_earlier_one() {
+        let earlier = SystemClock::new();
+        std::thread::sleep(core::time::Duration::from_millis(20));
+        let reading = earlier.monotonic();
+        assert!(SystemClock::new().monotonic() >= reading);
     }
 
     #[test]

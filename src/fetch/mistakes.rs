@@ -106,7 +106,7 @@ impl Mistakes {
                 host_must = "pass the time of one Clock",
                 ?now,
                 "The time has not advanced since the first fetch, so abandoned sessions are never \
-                 evicted and new clients get none. Each new SystemClock starts at 0."
+                 evicted and new clients get none."
             );
         }
     }

@@ -24,7 +24,7 @@ use crate::storage::Store;
 use crate::tasks::{Tasks, propagate_panic};
 use crate::topics::{MetadataCache, Topics};
 use kafka_coordination::broker::Replication;
-use kafka_coordination::{Monotonic, SystemClock};
+use kafka_coordination::{Clock, SystemClock};
 use std::error::Error;
 use std::sync::{Arc, Mutex};
 use std::{io, iter};
@@ -69,7 +69,7 @@ impl Broker {
         config.replica_fetch_response_max_bytes =
             config.replica_fetch_response_max_bytes.min(half_pool);
         let replication =
-            Replication::new(config, cache.node.id, random.next_u64(), Monotonic::from_millis(0))?;
+            Replication::new(config, cache.node.id, random.next_u64(), clock.monotonic())?;
         let sessions = Sessions::new(args.sessions, limits.sessions)?;
         let replicas = Replicas::new(replication, sessions, spawner.clone(), clock);
 

@@ -120,8 +120,7 @@ impl Call {
         match self {
             Self::AdvanceClock => warn!(
                 host_must = "advance GroupEnv::now",
-                "the monotonic clock stands still while the wall clock moves, so no rebalance ends: \
-                 read the time from one clock, since each new SystemClock starts at 0"
+                "the monotonic clock stands still while the wall clock moves, so no rebalance ends"
             ),
             Self::Poll => warn!(
                 host_must = "GroupCoordinator::poll",
