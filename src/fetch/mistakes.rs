@@ -60,10 +60,13 @@ impl Mistakes {
         if self.warned_of_reads || !reads_all || !can_stall {
             return;
         }
-        let stalled = reads.iter().filter(|read| !read.is_included()).find_map(|read| {
+        let stalled = reads.iter().find_map(|read| {
             let entry = session.table.entry(read.slot())?;
+            let offset = entry.params().fetch_offset;
             let readable = read.log_start_offset()..read.high_watermark();
-            let has_backlog = readable.contains(&entry.params().fetch_offset);
+            // A read without a size is listed, but it is neither rotated nor read again.
+            let has_backlog = read.may_have_records(offset)
+                || (!read.is_included() && readable.contains(&offset));
             (has_backlog && retention(entry.reported, read).is_none()).then_some(entry.partition)
         });
         let Some(partition) = stalled else { return };
@@ -82,8 +85,8 @@ impl Mistakes {
                 session_id = session.id,
                 partition,
                 "No read has had records, though a consumer has a backlog. Responses omit the \
-                 partition, so the consumer stalls. A read that withholds its records needs \
-                 with_revisit."
+                 partition or never rotate it, so the consumer can stall. A read that withholds its \
+                 records needs with_revisit."
             );
         }
     }

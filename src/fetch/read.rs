@@ -49,10 +49,12 @@ const SNAPSHOT_ID: u16 = 1 << 3;
 const ABORTED_TRANSACTIONS: u16 = 1 << 4;
 const REVISIT: u16 = 1 << 5;
 const INCLUDED: u16 = 1 << 6;
+const SIZED: u16 = 1 << 7;
 
 impl PartitionRead {
-    /// A read without error and, so far, without records. If the host has read records, it must add
-    /// [`with_records`](Self::with_records), or the response may omit them.
+    /// A read without error. Add [`with_records`](Self::with_records), also for a size of 0. Without
+    /// that, the response has the partition whenever the fetch offset is below the high watermark, and
+    /// may omit records above it.
     ///
     /// Both offsets are the values for the response; -1 means unknown.
     pub const fn new(slot: Slot, high_watermark: i64, log_start_offset: i64) -> Self {
@@ -83,7 +85,7 @@ impl PartitionRead {
     #[must_use]
     pub const fn with_records(mut self, size_bytes: u32) -> Self {
         self.records_size = size_bytes;
-        self
+        self.with_flag(SIZED)
     }
 
     /// Records that the read has a preferred read replica (KIP-392).
@@ -138,6 +140,13 @@ impl PartitionRead {
 
     const fn has_flag(self, flag: u16) -> bool {
         self.flags & flag != 0
+    }
+
+    /// Whether the log has records at this offset, and the host has said nothing about them.
+    pub(super) const fn may_have_records(&self, fetch_offset: i64) -> bool {
+        fetch_offset < self.high_watermark
+            && fetch_offset >= self.log_start_offset
+            && !self.has_flag(SIZED | REVISIT)
     }
 
     /// Whether the fetcher is redirected: to a preferred read replica, or to a diverging epoch.

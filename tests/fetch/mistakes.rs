@@ -146,12 +146,12 @@ fn a_host_that_makes_all_calls_delivers_a_backlog_and_gets_no_warning() {
 }
 
 #[test]
-fn reads_without_their_records_stall_a_consumer_and_are_named_once() {
+fn reads_without_their_records_are_listed_and_named_once() {
     for tracking in TRACKING {
         for is_backlog_late in [false, true] {
             let run = Run::new(Some(Mistake::NoRecords), tracking, 0);
             let (received, calls) = read_backlog(run, is_backlog_late);
-            assert_eq!((received, calls), (1_000, vec!["PartitionRead::with_records".into()]));
+            assert_eq!((received, calls), (6_000, vec!["PartitionRead::with_records".into()]));
         }
     }
 }
