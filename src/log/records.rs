@@ -109,7 +109,11 @@ impl<'a> RecordStream<'a> {
     ) -> Result<Self, RecordBatchError> {
         let header = batch.header();
         let compressed = batch.bytes().get(BATCH_HEADER_SIZE..).unwrap_or_default();
-        if header.compression == Compression::None || header.count == 0 {
+        if header.count == 0 {
+            // An emptied batch may have kept its codec, and an empty stream of it.
+            return Ok(Self::Uncompressed(batch.records_in(&[])));
+        }
+        if header.compression == Compression::None {
             return Ok(Self::Uncompressed(batch.records_in(compressed)));
         }
         let codec = codec.ok_or(RecordBatchError::Compressed)?;

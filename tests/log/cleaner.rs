@@ -152,6 +152,16 @@ fn a_batch_that_cannot_be_decoded_fails_either_pass() {
 }
 
 #[test]
+fn an_emptied_batch_that_has_kept_its_codec_is_compacted_like_any_empty_one() {
+    for compression in COMPRESSIONS {
+        let header = BatchHeader { compression, count: 0, ..header_for(&[record(0, "key", None)]) };
+        let emptied = encode_batch(&header, &compress(compression, &[]));
+        let batches = [emptied, single(1, "key", Some("value"))];
+        assert_eq!(round(plan(&batches, None), &batches, Some(&CODECS)).unwrap(), batches[1..]);
+    }
+}
+
+#[test]
 fn a_compressed_batch_needs_a_codec() {
     let batches = [batch(Compression::Gzip, &[record(0, "key", Some("value"))])];
     let run = |codec: Option<&dyn StreamCodec>| round(plan(&batches, None), &batches, codec);
