@@ -37,6 +37,9 @@ const ZSTD_MAGIC: &[u8] = b"\x28\xb5\x2f\xfd";
 const ZSTD_SINGLE_SEGMENT: u8 = 1 << 5;
 /// The largest window that Kafka's Java reader accepts.
 const ZSTD_MAX_WINDOW_BYTES: u64 = 128 << 20;
+/// The output buffer of Kafka's Java reader. libzstd decodes a frame that fits into its buffer in one pass,
+/// which accepts matches beyond the window. So a larger buffer would accept frames that Java cannot read.
+const ZSTD_CHUNK_BYTES: usize = 16 << 10;
 /// A frame that has used no more of its window reserves only that part.
 const ZSTD_SMALL_WINDOW_BYTES: usize = 256 << 10;
 
@@ -227,7 +230,7 @@ fn zstd(mut input: &[u8], limit: usize, reserve: impl Fn(usize)) -> impl FillChu
             None if input.is_empty() => return Ok(false),
             None => frame.insert((zstd_window(input)?, 0_usize)),
         };
-        out.reserve(CHUNK_BYTES);
+        out.reserve_exact(ZSTD_CHUNK_BYTES);
         let mut source = InBuffer::around(input);
         let remaining = context
             .decompress_stream(&mut OutBuffer::around(out), &mut source)

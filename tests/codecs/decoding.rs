@@ -1,6 +1,9 @@
 //! Which batches the decoders accept.
 
-use crate::batches::{CODECS, HEADER_BYTES, batch, compressed, record, record_prefix, two_records};
+use crate::batches::{
+    CODECS, HEADER_BYTES, barely_compressible, batch, compressed, record, record_prefix,
+    two_records,
+};
 use crate::{STREAMING, lz4, store, store_as};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::log::StreamCodec;
@@ -29,6 +32,21 @@ fn linked_lz4_blocks_are_refused_also_if_the_hosts_own_decoder_reads_them() {
             Some(records)
         });
         assert_eq!(valid.err().map(|it| it.code()), expected, "{mode:?}");
+    }
+}
+
+#[test]
+fn a_match_beyond_the_zstd_window_passes_only_in_a_frame_that_java_reads_in_one_pass() {
+    for (size, expected) in [(8_000, Ok(())), (8_200, Err(ErrorCode::InvalidRecord))] {
+        let value = &barely_compressible()[..size];
+        let records = [0, 1].map(|it| [&record_prefix(it, size), value, &[0]].concat()).concat();
+        let mut encoder = zstd::Encoder::new(Vec::new(), 0).unwrap();
+        records.chunks(500).try_for_each(|it| encoder.write_all(it).and(encoder.flush())).unwrap();
+        let frame = encoder.finish().unwrap();
+        // The header states the content size, and a window of 1 KiB.
+        let content = u16::try_from(records.len() - 256).unwrap().to_le_bytes();
+        let frame = [&frame[..4], &[0x40, 0], &content, &frame[6..]].concat();
+        assert_eq!(store(batch(Zstd, 2, &frame)).map(drop), expected);
     }
 }
 
