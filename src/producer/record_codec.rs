@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use super::log_error::LogError;
+use super::log_validator::{RecordValidator, Totals};
 use crate::codec::{BATCH_HEADER_SIZE, Compression, Record, RecordBatch, Records};
 use crate::time::Timestamp;
 
@@ -120,6 +121,16 @@ pub trait RecordCodec {
         batch: &RecordBatch<'_>,
         compression: Compression,
     ) -> Result<Vec<u8>, LogError>;
+
+    /// It is compiled for each codec, so that no record of an inlined `scan` needs an indirect call.
+    #[doc(hidden)]
+    fn scan_into(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        validator: RecordValidator<'_>,
+    ) -> Result<Totals, LogError> {
+        validator.validate_compressed(batch, self)
+    }
 }
 
 fn has_linked_lz4_blocks(batch: &RecordBatch<'_>) -> bool {
