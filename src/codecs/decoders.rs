@@ -5,14 +5,17 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::borrow::BorrowMut;
 use core::mem;
 use flate2::bufread::GzDecoder;
 use std::io::{self, Read};
 use twox_hash::XxHash32;
-use zstd::zstd_safe::{self, DCtx, InBuffer, OutBuffer};
+use zstd::zstd_safe::{self, DCtx, InBuffer, OutBuffer, ResetDirective};
 
 use super::Codecs;
-use super::stream::{CHUNK_BYTES, ChunkReader, FillChunk, invalid, too_large};
+use super::stream::{
+    CHUNK_BYTES, ChunkReader, DecodeChunk, FillChunk, appending, invalid, too_large,
+};
 use crate::codec::Compression;
 use crate::producer::{LZ4_INDEPENDENT_BLOCKS, LZ4_MAGIC};
 
@@ -42,6 +45,39 @@ const ZSTD_MAX_WINDOW_BYTES: u64 = 128 << 20;
 const ZSTD_CHUNK_BYTES: usize = 16 << 10;
 /// A frame that has used no more of its window reserves only that part.
 const ZSTD_SMALL_WINDOW_BYTES: usize = 256 << 10;
+/// The largest context that is kept for the next batch. Java's default level needs 2.5 MiB.
+const ZSTD_MAX_KEPT_BYTES: usize = 4 << 20;
+
+/// A context of libzstd, which is created for the first frame and can serve further batches.
+#[derive(Default)]
+pub(super) struct ZstdContext {
+    context: Option<DCtx<'static>>,
+    /// The largest window for which it may have a buffer.
+    largest_window: usize,
+}
+
+impl ZstdContext {
+    /// Drops the context, unless it judges `input` as a new one would, which Java's consumer has.
+    ///
+    /// libzstd checks the distance of a match against its buffer, and not against the declared window. So
+    /// with the buffer of a larger window it would accept a frame that no consumer can read.
+    fn prepare_for(&mut self, input: &[u8]) {
+        let Some(context) = &mut self.context else { return };
+        let is_like_new = |window| window >= self.largest_window || zstd_content(input) <= window;
+        if !(zstd_window(input).is_ok_and(is_like_new)
+            && zstd_safe::find_frame_compressed_size(input) == Ok(input.len())
+            && context.reset(ResetDirective::SessionOnly).is_ok())
+        {
+            *self = Self::default();
+        }
+    }
+
+    pub(super) fn drop_if_large(&mut self) {
+        if self.context.as_ref().is_some_and(|it| it.sizeof() > ZSTD_MAX_KEPT_BYTES) {
+            *self = Self::default();
+        }
+    }
+}
 
 /// Creates a decoder, which calls `reserve` with the size of a window or block before it uses one.
 pub(super) fn decompress<'a>(
@@ -49,13 +85,14 @@ pub(super) fn decompress<'a>(
     compression: Compression,
     input: &'a [u8],
     reserve: impl Fn(usize) + 'a,
+    context: impl BorrowMut<ZstdContext> + 'a,
 ) -> ChunkReader<'a> {
-    let fill: Box<dyn FillChunk> = match compression {
-        Compression::None => Box::new(uncompressed(input)),
-        Compression::Gzip => Box::new(gzip(input)),
-        Compression::Snappy => Box::new(snappy(input, codecs.limit_bytes, reserve)),
+    let fill: Box<dyn DecodeChunk> = match compression {
+        Compression::None => Box::new(appending(uncompressed(input))),
+        Compression::Gzip => Box::new(appending(gzip(input))),
+        Compression::Snappy => Box::new(appending(snappy(input, codecs.limit_bytes, reserve))),
         Compression::Lz4 => Box::new(lz4(input, reserve)),
-        Compression::Zstd => Box::new(zstd(input, codecs.limit_bytes, reserve)),
+        Compression::Zstd => Box::new(appending(zstd(input, codecs.limit_bytes, reserve, context))),
     };
     ChunkReader::new(fill, codecs.decompressed_bytes_max)
 }
@@ -65,14 +102,15 @@ fn uncompressed(input: &[u8]) -> impl FillChunk {
     move |out: &mut Vec<u8>| Ok(chunks.next().map(|chunk| out.extend_from_slice(chunk)).is_some())
 }
 
-/// Makes `out` a block of `len` zeros. A smaller buffer is freed before the wait for memory.
-fn allocate_block(out: &mut Vec<u8>, len: usize, reserve: impl Fn(usize)) {
+/// Returns a block of `len` bytes at the start of `out`. A smaller buffer is freed before the wait for memory.
+fn allocate_block(out: &mut Vec<u8>, len: usize, reserve: impl Fn(usize)) -> &mut [u8] {
     if len > out.capacity() {
         *out = Vec::new();
         reserve(len);
         out.reserve_exact(len);
     }
-    out.resize(len, 0);
+    out.resize(len.max(out.len()), 0);
+    out.split_at_mut(len).0
 }
 
 /// Decodes concatenated gzip members while a valid header follows. Trailing bytes are ignored.
@@ -116,8 +154,7 @@ fn snappy(mut input: &[u8], limit: usize, reserve: impl Fn(usize)) -> impl FillC
         if length > limit {
             return Err(too_large("a snappy block", limit));
         }
-        allocate_block(out, length, &reserve);
-        snap::raw::Decoder::new().decompress(block, out)?;
+        snap::raw::Decoder::new().decompress(block, allocate_block(out, length, &reserve))?;
         Ok(is_xerial)
     }
 }
@@ -153,7 +190,7 @@ fn lz4_header(input: &mut &[u8]) -> io::Result<(u8, usize)> {
 /// The blocks go to liblz4, as in the clients: `lz4_flex` accepts ends of a block that they refuse.
 /// A frame decoder would allocate the declared block size for each batch, which is 4 MiB for some
 /// clients.
-fn lz4(mut input: &[u8], reserve: impl Fn(usize)) -> impl FillChunk {
+fn lz4(mut input: &[u8], reserve: impl Fn(usize)) -> impl DecodeChunk {
     let mut header = None;
     move |out: &mut Vec<u8>| {
         let (flags, max_bytes) = match header {
@@ -166,7 +203,7 @@ fn lz4(mut input: &[u8], reserve: impl Fn(usize)) -> impl FillChunk {
             if flags & LZ4_CONTENT_CHECKSUM != 0 {
                 take::<4>(&mut input)?;
             }
-            return Ok(false);
+            return Ok((0, false));
         }
         let block = input.split_off(..len).filter(|_| len <= max_bytes);
         let block = block.ok_or_else(|| invalid("an LZ4 block is truncated or too large"))?;
@@ -176,23 +213,19 @@ fn lz4(mut input: &[u8], reserve: impl Fn(usize)) -> impl FillChunk {
             return Err(invalid("an LZ4 block has a wrong checksum"));
         }
         if size & LZ4_UNCOMPRESSED != 0 {
-            allocate_block(out, len, &reserve);
-            out.copy_from_slice(block);
-            return Ok(true);
+            allocate_block(out, len, &reserve).copy_from_slice(block);
+            return Ok((len, true));
         }
         // A block does not state its decompressed size, nor does an error say that room is lacking.
         let max_bytes = max_bytes.min(len * LZ4_MAX_RATIO);
         let mut room = len;
         loop {
             room = max_bytes.min(room * 8);
-            allocate_block(out, room, &reserve);
+            let out = allocate_block(out, room, &reserve);
             let capacity = i32::try_from(room).map_err(invalid)?;
             match lz4::block::decompress_to_buffer(block, Some(capacity), out) {
                 Ok(0) => return Err(invalid("an LZ4 block is empty, which Java cannot read")),
-                Ok(decompressed) => {
-                    out.truncate(decompressed);
-                    return Ok(true);
-                }
+                Ok(decompressed) => return Ok((decompressed, true)),
                 Err(_) if room < max_bytes => {}
                 Err(_) => return Err(invalid("an LZ4 block is malformed or too large")),
             }
@@ -216,22 +249,40 @@ fn zstd_window(frame: &[u8]) -> io::Result<usize> {
     usize::try_from(window).map_err(invalid)
 }
 
+/// The size that a zstd frame declares for its content, or `usize::MAX`.
+fn zstd_content(frame: &[u8]) -> usize {
+    let size = zstd_safe::get_frame_content_size(frame).ok().flatten();
+    size.and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX)
+}
+
 /// Decodes concatenated frames up to the end of the input.
 ///
 /// Streaming encoders declare a large window whatever the content size. libzstd allocates it, and
 /// touches only as much as the frame has content, so the limit applies to that part.
-fn zstd(mut input: &[u8], limit: usize, reserve: impl Fn(usize)) -> impl FillChunk {
-    let mut context = DCtx::create();
+fn zstd(
+    mut input: &[u8],
+    limit: usize,
+    reserve: impl Fn(usize),
+    mut kept: impl BorrowMut<ZstdContext>,
+) -> impl FillChunk {
+    kept.borrow_mut().prepare_for(input);
     // The window of the current frame, and the bytes that it has produced.
     let mut frame = None;
     move |out: &mut Vec<u8>| {
+        let kept = kept.borrow_mut();
         let (window, produced) = match &mut frame {
             Some(frame) => frame,
             None if input.is_empty() => return Ok(false),
-            None => frame.insert((zstd_window(input)?, 0_usize)),
+            None => {
+                let window = zstd_window(input)?;
+                kept.largest_window = kept.largest_window.max(window.min(zstd_content(input)));
+                frame.insert((window, 0_usize))
+            }
         };
+        out.shrink_to(ZSTD_CHUNK_BYTES);
         out.reserve_exact(ZSTD_CHUNK_BYTES);
         let mut source = InBuffer::around(input);
+        let context = kept.context.get_or_insert_with(DCtx::create);
         let remaining = context
             .decompress_stream(&mut OutBuffer::around(out), &mut source)
             .map_err(|code| invalid(zstd_safe::get_error_name(code)))?;
@@ -247,7 +298,7 @@ fn zstd(mut input: &[u8], limit: usize, reserve: impl Fn(usize)) -> impl FillChu
             frame = None;
             if is_large {
                 // The next frame may wait for memory, and must not hold this window meanwhile.
-                context = DCtx::create();
+                *kept = ZstdContext::default();
             }
         } else if input.is_empty() && out.is_empty() {
             return Err(invalid("the zstd stream ends within a frame"));

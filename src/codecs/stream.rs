@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
 use core::error::Error;
+use core::ops::Range;
 use std::io::{self, BufRead, Read};
 
 /// The maximum decompressed size of a batch's records, whatever the host allows.
@@ -15,35 +16,45 @@ pub(super) const CHUNK_BYTES: usize = 32 << 10;
 pub(super) trait FillChunk: FnMut(&mut Vec<u8>) -> io::Result<bool> {}
 impl<F: FnMut(&mut Vec<u8>) -> io::Result<bool>> FillChunk for F {}
 
+/// Puts the next bytes of a stream at the start of a buffer with any content, and so need not zero it again.
+/// Returns their number, and `false` at the end of the stream.
+pub(super) trait DecodeChunk: FnMut(&mut Vec<u8>) -> io::Result<(usize, bool)> {}
+impl<F: FnMut(&mut Vec<u8>) -> io::Result<(usize, bool)>> DecodeChunk for F {}
+
+/// Gives `fill` an empty chunk each time.
+pub(super) fn appending(mut fill: impl FillChunk) -> impl DecodeChunk {
+    move |chunk: &mut Vec<u8>| {
+        chunk.clear();
+        fill(chunk).map(|has_more| (chunk.len(), has_more))
+    }
+}
+
 /// A stream that is produced chunk by chunk.
 pub(super) struct ChunkReader<'a> {
-    fill: Box<dyn FillChunk + 'a>,
-    chunk: Vec<u8>,
-    consumed: usize,
+    fill: Box<dyn DecodeChunk + 'a>,
+    pub(super) chunk: Vec<u8>,
+    unread: Range<usize>,
     total_bytes: u64,
     max_bytes: usize,
     has_ended: bool,
 }
 
 impl<'a> ChunkReader<'a> {
-    /// A stream that fails after `max_bytes`. `fill` gets an empty chunk each time.
-    pub(super) fn new(fill: Box<dyn FillChunk + 'a>, max_bytes: usize) -> Self {
-        Self { fill, chunk: Vec::new(), consumed: 0, total_bytes: 0, max_bytes, has_ended: false }
+    /// A stream that fails after `max_bytes`.
+    pub(super) fn new(fill: Box<dyn DecodeChunk + 'a>, max_bytes: usize) -> Self {
+        Self { fill, chunk: Vec::new(), unread: 0..0, total_bytes: 0, max_bytes, has_ended: false }
     }
 
     #[cold]
     fn next_chunk(&mut self) -> io::Result<()> {
-        self.chunk.clear();
-        self.consumed = 0;
-        let filled = (self.fill)(&mut self.chunk).and_then(|has_more| {
-            self.has_ended = !has_more;
-            self.total_bytes += self.chunk.len() as u64;
+        let filled = (self.fill)(&mut self.chunk).and_then(|(len, has_more)| {
+            (self.unread, self.has_ended) = (0..len, !has_more);
+            self.total_bytes += len as u64;
             check_decompressed_size(self.total_bytes, self.max_bytes)
         });
         if filled.is_err() {
             // A caller that reads on must get neither a partial block nor a regular end.
-            self.chunk.clear();
-            self.has_ended = false;
+            (self.unread, self.has_ended) = (0..0, false);
             self.fill = Box::new(|_: &mut Vec<u8>| Err(invalid("the stream has failed before")));
         }
         filled
@@ -53,14 +64,14 @@ impl<'a> ChunkReader<'a> {
 impl BufRead for ChunkReader<'_> {
     #[inline]
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        while self.consumed == self.chunk.len() && !self.has_ended {
+        while self.unread.is_empty() && !self.has_ended {
             self.next_chunk()?;
         }
-        Ok(self.chunk.split_at(self.consumed).1)
+        Ok(self.chunk.get(self.unread.clone()).unwrap_or_default())
     }
 
     fn consume(&mut self, bytes: usize) {
-        self.consumed += bytes;
+        self.unread.start += bytes;
     }
 }
 

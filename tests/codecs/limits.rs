@@ -1,16 +1,16 @@
 //! The memory and the work that a batch may take.
 
 use crate::batches::{
-    CODECS, HEADER_BYTES, MIB, NOW, batch, compressed, one_record, record, record_prefix,
-    zstd_batch_of_zeros,
+    CODECS, HEADER_BYTES, MIB, NOW, barely_compressible, batch, compressed, one_record, record,
+    record_prefix, zstd_batch_of_zeros,
 };
 use crate::{STREAMING, lz4, store, store_with};
 use allocation_counter::measure;
 use kafka_coordination::ErrorCode;
-use kafka_coordination::codecs::Codecs;
+use kafka_coordination::codecs::{CachingCodecs, Codecs};
 use kafka_coordination::log::StreamCodec;
 use kafka_coordination::producer::Compression::{self, Gzip, Lz4, Snappy, Zstd};
-use kafka_coordination::producer::{LogValidator, RecordBatch};
+use kafka_coordination::producer::{LogValidator, RecordBatch, RecordCodec};
 use lz4_flex::frame::{BlockSize, FrameInfo};
 use std::cell::Cell;
 use std::io::Write;
@@ -165,4 +165,57 @@ fn a_decoder_reports_its_window_or_block() {
         while decoder(&mut Vec::new()).unwrap() {}
         assert_eq!(largest.take(), expected);
     }
+}
+
+#[test]
+fn a_kept_decoder_judges_each_batch_as_a_new_one_does() {
+    // Two records with the same 20 kB, in blocks of 500 bytes. The second refers to the first.
+    let value = &barely_compressible()[..20_000];
+    let records = [0, 1].map(|it| [&record_prefix(it, value.len()), value, &[0]].concat()).concat();
+    let mut encoder = zstd::Encoder::new(Vec::new(), 0).unwrap();
+    records.chunks(500).try_for_each(|it| encoder.write_all(it).and(encoder.flush())).unwrap();
+    let valid = encoder.finish().unwrap();
+    // It declares a window of 1 KiB, which its matches exceed.
+    let beyond_window = [&valid[..5], &[0], &valid[6..]].concat();
+    let two_frames = [&compressed(Zstd, &[])[..], &beyond_window].concat();
+    let frames = [&valid[..], &beyond_window, &two_frames, &valid[..valid.len() / 2], &[0; 9]];
+    let mut sent = frames.map(|it| batch(Zstd, 2, it)).to_vec();
+    sent.extend([batch(Zstd, 1, &valid), batch(Zstd, 1, &compressed(Zstd, &record(0)))]);
+    sent.extend([zstd_batch_of_zeros(27, 1, 100), zstd_batch_of_zeros(21, 2, MIB)]);
+    sent.extend(CODECS.map(|it| batch(it, 2, &compressed(it, &records))));
+    // liblz4 reads a match at the distance 0 as zeros, whatever the buffer holds.
+    let block = [&[0x10, 34, 0, 0, 0xd0, 22][..], &[7; 11], &[0]].concat();
+    let frame = [&compressed(Lz4, &[])[..7], &[18, 0, 0, 0], &block, &[0; 4]].concat();
+    sent.push(batch(Lz4, 1, &frame));
+
+    let scan = |codec: &mut dyn RecordCodec, batch: &[u8]| {
+        codec.scan(&RecordBatch::read(batch).unwrap(), &mut |_| Ok(()))
+    };
+    let expected: Vec<_> = sent.iter().map(|it| scan(&mut Codecs::default(), it)).collect();
+    assert!(expected[0].is_ok() && expected[1].is_err() && expected[2].is_err());
+    assert_eq!(expected.last(), Some(&Ok(())));
+    for earlier in &sent {
+        for (batch, expected) in sent.iter().zip(&expected) {
+            let mut kept = CachingCodecs::default();
+            let _ = scan(&mut kept, earlier);
+            assert_eq!(&scan(&mut kept, batch), expected);
+        }
+    }
+}
+
+#[test]
+fn kept_codecs_reuse_a_small_buffer_and_free_a_large_one() {
+    let allocated = |codec: &mut dyn RecordCodec, batch: &[u8]| {
+        measure(|| codec.scan(&RecordBatch::read(batch).unwrap(), &mut |_| Ok(())).unwrap())
+    };
+    let records = [record_prefix(0, 20_000), vec![0; 20_001]].concat();
+    for compression in [Snappy, Lz4, Zstd] {
+        let (sent, mut kept) =
+            (batch(compression, 1, &compressed(compression, &records)), CachingCodecs::default());
+        assert!(allocated(&mut kept, &sent).bytes_total > 16_000, "{compression:?}");
+        assert!(allocated(&mut kept, &sent).bytes_total < 1_000, "{compression:?}");
+    }
+    let records = [record_prefix(0, MIB), vec![0; MIB + 1]].concat();
+    let raw = batch(Snappy, 1, &snap::raw::Encoder::new().compress_vec(&records).unwrap());
+    assert_eq!(allocated(&mut CachingCodecs::default(), &raw).bytes_current, 0);
 }
