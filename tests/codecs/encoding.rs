@@ -5,17 +5,24 @@ use crate::batches::{
     put_signed, record, two_records,
 };
 use crate::{store, store_as};
-use kafka_coordination::producer::Compression::{self, Lz4, Zstd};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::codecs::Codecs;
+use kafka_coordination::producer::Compression::{self, Zstd};
+use kafka_coordination::producer::{RecordBatch, RecordCodec};
 use proptest::prelude::*;
 use rand_pcg::Pcg32;
 use std::io::Write;
 
 #[test]
-fn non_consecutive_offset_deltas_are_reassigned() {
-    for codec in [Compression::None, Lz4] {
-        let sent = batch(codec, 2, &compressed(codec, &[record(0), record(0)].concat()));
-        let expected = batch(codec, 2, &compressed(codec, &two_records()));
-        assert_eq!(store(sent).unwrap(), expected);
+fn non_consecutive_offset_deltas_are_reassigned_only_in_an_uncompressed_batch() {
+    let records = [record(0), record(0)].concat();
+    let plain = batch(Compression::None, 2, &records);
+    assert_eq!(store(&plain), Ok(batch(Compression::None, 2, &two_records())));
+    for codec in CODECS {
+        assert_eq!(decompressed(&store_as(codec, &plain).unwrap()), two_records());
+        let sent = batch(codec, 2, &compressed(codec, &records));
+        assert_eq!(store(&sent), Err(ErrorCode::InvalidRecord));
+        assert_eq!(store_as(Compression::None, &sent), Err(ErrorCode::InvalidRecord));
     }
 }
 
@@ -96,6 +103,7 @@ proptest! {
         let sent: Vec<_> = deltas.iter().flat_map(|it| keyed_record(it.0, it.1)).collect();
         let sent = batch(from, deltas.len().try_into().unwrap(), &compressed(from, &sent));
         let expected = deltas.iter().zip(0..).flat_map(|(it, index)| keyed_record(it.0, index));
-        prop_assert_eq!(decompressed(&store_as(to, sent).unwrap()), expected.collect::<Vec<_>>());
+        let encoded = Codecs::default().encode(&RecordBatch::read(&sent).unwrap(), to).unwrap();
+        prop_assert_eq!(decompressed(&batch(to, 1, &encoded)), expected.collect::<Vec<_>>());
     }
 }
