@@ -87,8 +87,24 @@ fn small_zstd_blocks_count_with_their_size() {
 }
 
 #[test]
-fn by_default_the_scan_of_a_bomb_ends_after_32_mib() {
-    assert!(store_with(Codecs::default(), None, zstd_batch_of_zeros(21, 31, MIB)).is_ok());
+fn by_default_each_stored_batch_can_be_decompressed_as_a_whole() {
+    let results = [127, 128].map(|count| {
+        let sent = zstd_batch_of_zeros(21, count, MIB);
+        let records = Codecs::default().decompress_to_vec(Zstd, &sent[HEADER_BYTES..]);
+        [store_with(Codecs::default(), None, &sent).err(), records.err().map(|it| it.code())]
+    });
+    assert_eq!(results, [[None; 2], [Some(ErrorCode::MessageTooLarge); 2]]);
+}
+
+#[test]
+fn by_default_a_scan_uses_at_most_32_mib_of_a_window() {
+    let errors = [31, 32]
+        .map(|it| store_with(Codecs::default(), None, zstd_batch_of_zeros(27, it, MIB)).err());
+    assert_eq!(errors, [None, Some(ErrorCode::MessageTooLarge)]);
+}
+
+#[test]
+fn by_default_the_scan_of_a_bomb_ends_after_128_mib() {
     let bomb = zstd_batch_of_zeros(21, 1_000, MIB);
     let mut scanned_bytes = 0;
     let scanned = Codecs::default().scan_reserving(
@@ -100,7 +116,7 @@ fn by_default_the_scan_of_a_bomb_ends_after_32_mib() {
         },
     );
     assert_eq!(scanned.map_err(|error| error.code()), Err(ErrorCode::MessageTooLarge));
-    assert!(scanned_bytes <= 32 * MIB, "{scanned_bytes} bytes");
+    assert!(scanned_bytes <= 128 * MIB, "{scanned_bytes} bytes");
 }
 
 #[test]
