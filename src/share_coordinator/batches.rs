@@ -9,11 +9,16 @@ use crate::share_state::StateBatch;
 /// Deviation: Kafka stores a batch that ends before it begins, and then fails later writes. It also
 /// stores negative offsets and counts, and unknown states, with which no leader can load the state.
 pub(super) const fn is_valid(batch: &StateBatch) -> bool {
-    0 <= batch.first_offset
-        && batch.first_offset <= batch.last_offset
-        && batch.last_offset < i64::MAX
+    is_range(batch)
+        && batch.first_offset >= 0
         && batch.delivery_count >= 0
         && matches!(batch.delivery_state, 0..=4)
+}
+
+/// Whether a batch can be combined. A load asks no more, or it would lose the start offset of a record
+/// that Kafka or an earlier release has stored.
+pub(super) const fn is_range(batch: &StateBatch) -> bool {
+    batch.first_offset <= batch.last_offset && batch.last_offset < i64::MAX
 }
 
 /// Combines valid batches that are in any order and may overlap, as [`merge`] does. O(n) if they are

@@ -145,7 +145,7 @@ impl Value {
             value.write_time = Timestamp::from_millis(i64::read(reader)?);
         }
         let batches = Vec::<StateBatch>::read(reader)?;
-        if !batches.iter().all(batches::is_valid) {
+        if !batches.iter().all(batches::is_range) {
             return Err(RecordError::Batch);
         }
         state.batches = batches::combine(&batches, state.start_offset);

@@ -180,6 +180,20 @@ fn bad_share_state_records_are_skipped() {
 }
 
 #[test]
+fn a_load_keeps_share_state_that_a_write_would_refuse() {
+    let mut host = host(|_| {});
+    call(&mut host, &request(Initialize, [0], []));
+    call(&mut host, &request(Write, [0], [7]));
+    let Some((_, Some(value))) = host.records.last_mut() else { panic!() };
+    let delivery_state = value.len() - 5;
+    value[delivery_state] = 9;
+    host.load(0);
+    assert_eq!(host.shard.stats().skipped_records, 0);
+    host.handle(RequestId(0), &request(Read, [0], []));
+    assert_eq!(host.responses[0].1.partitions[0].1.as_ref().unwrap().batches[0].delivery_state, 9);
+}
+
+#[test]
 fn compaction_or_retention_of_share_state_is_logged() {
     let mut host = host(|_| {});
     for (operation, state_epoch) in [(Initialize, 0), (Initialize, 1), (Write, 1), (Write, 1)] {
