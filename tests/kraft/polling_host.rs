@@ -164,6 +164,16 @@ fn static_voters_start_an_empty_log_and_need_directory_ids_to_upgrade() {
 }
 
 #[test]
+fn static_voters_with_directory_ids_can_elect_a_leader_after_their_upgrade() {
+    let mut host = Host::elected(config(), ControlLog::new(voters([1, 2])));
+    let Host { log, changes } = &mut host;
+    assert_eq!(changes.upgrade_version(EPOCH, KRaftVersion::V1, UpgradeMode::Apply, log), Ok(true));
+    assert_eq!(host.poll(), []);
+    let next = VoterChanges::new(config(), voter(2), EPOCH + 1, vec![1, 2], &host.log, NOW);
+    assert_eq!(next.unwrap().leader().voters(), &voters([1, 2]));
+}
+
+#[test]
 fn a_replica_that_may_not_stand_cannot_lead() {
     let (log, key) = (control_log(&[(2, voters([1, 2]))]), key_with_directory(1, 2));
     let result = VoterChanges::new(config(), VoterNode { key, ..voter(1) }, 1, vec![], &log, NOW);

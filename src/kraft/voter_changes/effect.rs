@@ -34,7 +34,7 @@ pub enum ChangeEffect {
     /// once it is in the log. A leader that cannot append the batch resigns.
     Append {
         /// The first batch of the epoch, or the new voters. For an upgrade of `kraft.version`: the
-        /// level, and then the voters if they change.
+        /// level, and then the voters.
         records: Vec<ControlRecord>,
     },
     /// Respond to a request.
