@@ -1,6 +1,6 @@
 //! A host that only reports its events to `VoterChanges`, and executes the effects that it polls.
 
-use crate::nodes::{key, key_with_directory, listener, voter, voters};
+use crate::nodes::{endpoints, key, key_with_directory, listener, voter, voters};
 use crate::quorum::{CLUSTER, EPOCH, SUPPORTS_ALL_VERSIONS, add_voter, control_log};
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, EpochStartError};
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter};
@@ -57,6 +57,22 @@ impl Host {
             }
         }
         others
+    }
+
+    /// Polls an append, as a host does that only queues it.
+    fn take_append(&mut self) -> Vec<ControlRecord> {
+        let effect = self.changes.poll_effect(&self.log);
+        let Ok(Some(ChangeEffect::Append { records })) = effect else { panic!("{effect:?}") };
+        records
+    }
+
+    fn append(&mut self, records: &[ControlRecord]) {
+        self.log.on_control_batch(self.log.next_offset(), records).unwrap();
+    }
+
+    fn append_data(&mut self) {
+        let end = self.log.next_offset();
+        self.log.on_data(end, end).unwrap();
     }
 
     fn catch_up(&mut self, replica: ReplicaKey) {
@@ -203,6 +219,29 @@ fn the_first_effect_starts_the_epoch() {
     let Ok(Some(ChangeEffect::Append { records })) = changes.poll_effect(&log) else { panic!() };
     let [ControlRecord::LeaderChange(change)] = records.as_slice() else { panic!("{records:?}") };
     assert_eq!((change.leader_id, change.granting_voters.as_slice()), (1, &[1, 2][..]));
+}
+
+/// The first batch has voters in a quorum's first epoch, and after the leader has moved.
+#[test]
+fn no_change_starts_while_data_overtakes_the_voters_of_the_first_batch() {
+    let moved = VoterNode { endpoints: endpoints(9), ..voter(1) };
+    for (offset, local) in [(-1, voter(1)), (2, moved)] {
+        let log = control_log(&[(offset, voters([1, 2, 3]))]);
+        let changes = VoterChanges::new(config(), local, EPOCH, vec![1, 2], &log, NOW).unwrap();
+        let mut host = Host { log, changes };
+        let first_batch = host.take_append();
+        host.append_data();
+        host.replicate();
+        assert_eq!(host.changes.leader().high_watermark(), Some(host.log.next_offset()));
+        assert_eq!(host.remove(3, NOW), [answer(Err(ChangeError::ChangePending))]);
+
+        host.append(&first_batch);
+        host.replicate();
+        assert_eq!(host.remove(3, NOW), []);
+        host.replicate();
+        assert_eq!(host.poll(), [answer(Ok(()))]);
+        assert!(host.log.voters().ids().eq([1, 2]));
+    }
 }
 
 #[test]

@@ -101,9 +101,10 @@ impl ChangeDriver {
         }
     }
 
-    /// Queues the append of the epoch's first batch.
-    pub(super) fn start_epoch(&mut self, records: Vec<ControlRecord>) {
-        self.effect_queue.effects.push_back(ChangeEffect::Append { records });
+    /// Queues the append of the epoch's first batch. Its voters block changes like any others: data
+    /// that overtakes it can be committed, and its record would then pass for that of a change.
+    pub(super) fn start_epoch(&mut self, records: Vec<ControlRecord>, leader: &Leader) {
+        self.change_handler.append(records, leader, &mut self.effect_queue);
     }
 
     /// The next effect to execute.
