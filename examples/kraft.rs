@@ -45,7 +45,7 @@ impl Node {
                     _ = changes.probed(id, outcome, log, now)?;
                 }
                 ChangeEffect::Answer { request, result, .. } => responses.push((request, result)),
-                // Step 8. Your Raft steps down here.
+                // Step 8. Your Raft steps down here. The node may still be a voter.
                 ChangeEffect::Resign => println!("the leader resigns"),
             }
         }

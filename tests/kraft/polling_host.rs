@@ -1,8 +1,11 @@
 //! A host that only reports its events to `VoterChanges`, and executes the effects that it polls.
 
+use crate::events::{warnings, without_host_mistakes};
 use crate::nodes::{endpoints, key, key_with_directory, listener, voter, voters};
 use crate::quorum::{CLUSTER, EPOCH, SUPPORTS_ALL_VERSIONS, add_voter, control_log};
-use kafka_coordination::kraft::log::{ControlLog, ControlRecord, EpochStartError};
+use kafka_coordination::kraft::log::{
+    ControlLog, ControlRecord, EpochStartError, NextRead, OffsetAndEpoch,
+};
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter};
 use kafka_coordination::kraft::voter_changes::{
     ChangeConfig, ChangeEffect, ChangeError, LeaderError, VoterChanges,
@@ -64,6 +67,12 @@ impl Host {
         let effect = self.changes.poll_effect(&self.log);
         let Ok(Some(ChangeEffect::Append { records })) = effect else { panic!("{effect:?}") };
         records
+    }
+
+    fn queue_removal(&mut self, id: i32) -> Vec<ControlRecord> {
+        let remove = RemoveVoter { cluster_id: None, voter: key(id) };
+        self.changes.remove_voter(REQUEST, &remove, &self.log, NOW).unwrap();
+        self.take_append()
     }
 
     fn append(&mut self, records: &[ControlRecord]) {
@@ -288,4 +297,106 @@ fn a_deposed_leader_answers_though_its_log_was_truncated() {
     host.changes.close();
     host.replicate();
     assert_eq!(host.poll(), [answer(Err(ChangeError::LeadershipLost))]);
+}
+
+/// Checks that the epoch ends with one warning, and that the change in progress fails.
+fn assert_resigns(mut host: Host) {
+    let (effects, warnings) = warnings(|| {
+        host.replicate();
+        host.poll()
+    });
+    assert_eq!(effects, [answer(Err(ChangeError::LeadershipLost)), ChangeEffect::Resign]);
+    let [warning] = &warnings[..] else { panic!("{warnings:?}") };
+    assert!(warning.contains("host_must=\"VoterChanges::close\""), "{warning}");
+    assert_eq!(host.remove(2, NOW), [answer(Err(ChangeError::NotLeader))]);
+}
+
+#[test]
+fn a_leader_whose_log_was_truncated_and_has_grown_again_resigns() {
+    for has_call_between in [false, true] {
+        let mut host = Host::new();
+        let end = host.log.next_offset();
+        assert_eq!(host.remove(2, NOW), []);
+        host.log.truncate_to(end);
+        if has_call_between {
+            let went_back = LeaderError::EndOffsetWentBack { from: end + 1, to: end };
+            assert_eq!(host.changes.poll_effect(&host.log), Err(went_back));
+        }
+        host.append_data();
+        assert_resigns(host);
+    }
+}
+
+/// The voters of the snapshot would pass for the queued record.
+#[test]
+fn a_leader_that_loads_a_snapshot_resigns() {
+    let mut host = Host::new();
+    host.queue_removal(2);
+    let records =
+        [ControlRecord::KRaftVersion(KRaftVersion::V1), ControlRecord::Voters(voters([1, 2]))];
+    host.log.load_snapshot(host.log.next_offset() + 1, records).unwrap();
+    assert_resigns(host);
+}
+
+/// The other leader's voters would pass for the queued record.
+#[test]
+fn a_leader_that_gets_another_leaders_records_resigns() {
+    let mut host = Host::new();
+    host.queue_removal(2);
+    let moved = VoterNode { endpoints: endpoints(9), ..voter(2) };
+    host.append(&host.log.epoch_start(&moved, [1, 2]).unwrap());
+    assert_resigns(host);
+}
+
+#[test]
+fn a_leader_whose_log_was_truncated_makes_no_upgrade() {
+    let mut host = Host::elected(config(), ControlLog::new(voters([1, 2])));
+    let upgrade = |Host { log, changes }: &mut Host| {
+        changes.upgrade_version(EPOCH, KRaftVersion::V1, UpgradeMode::Apply, log)
+    };
+    host.log.truncate_to(0);
+    assert_eq!(upgrade(&mut host), Err(UpgradeError::NotLeader));
+    host.append_data();
+    assert_eq!(upgrade(&mut host), Err(UpgradeError::NotLeader));
+    assert_eq!(host.poll(), [ChangeEffect::Resign]);
+}
+
+#[test]
+fn a_leader_that_makes_a_snapshot_and_deletes_the_log_before_it_goes_on() {
+    for is_queued in [true, false] {
+        let mut host = Host::new();
+        let committed = host.log.next_offset();
+        let records = host.queue_removal(2);
+        if !is_queued {
+            host.append(&records);
+        }
+        without_host_mistakes(|| {
+            let (snapshot, end) = (OffsetAndEpoch::new(committed, EPOCH), host.log.next_offset());
+            host.log.on_snapshot(committed);
+            assert_eq!(host.log.next_read(Some(snapshot), committed, end), NextRead::Nothing);
+            // A Raft may report a truncation that removes nothing.
+            host.log.truncate_to(end);
+            assert_eq!(host.poll(), []);
+            if is_queued {
+                host.append(&records);
+            }
+            host.replicate();
+            assert_eq!(host.poll(), [answer(Ok(()))]);
+        });
+    }
+}
+
+#[test]
+fn what_happened_to_the_log_before_the_election_ends_no_epoch() {
+    for is_truncated in [false, true] {
+        let mut log = control_log(&[(-1, voters([1, 2]))]);
+        log.on_control_batch(0, &log.epoch_start(&voter(2), [1, 2]).unwrap()).unwrap();
+        if is_truncated {
+            log.truncate_to(0);
+        }
+        let mut host = Host::elected(config(), log);
+        assert_eq!(host.remove(2, NOW), []);
+        host.replicate();
+        assert_eq!(host.poll(), [answer(Ok(()))]);
+    }
 }

@@ -18,7 +18,7 @@ use crate::request_id::RequestId;
 use crate::time::Monotonic;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use core::mem::take;
+use core::mem::{replace, take};
 
 /// The effects that the host has not polled yet, and the outstanding probe and append.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,6 +105,13 @@ impl ChangeDriver {
     /// that overtakes it can be committed, and its record would then pass for that of a change.
     pub(super) fn start_epoch(&mut self, records: Vec<ControlRecord>, leader: &Leader) {
         self.change_handler.append(records, leader, &mut self.effect_queue);
+    }
+
+    /// Queues [`ChangeEffect::Resign`], once.
+    pub(super) fn resign(&mut self) {
+        if !replace(&mut self.effect_queue.has_resigned, true) {
+            self.effect_queue.effects.push_back(ChangeEffect::Resign);
+        }
     }
 
     /// The next effect to execute.
@@ -236,9 +243,8 @@ impl ChangeDriver {
         if effect_queue.queued_at.is_none() {
             change_handler.on_high_watermark(leader, log, effect_queue);
         }
-        if leader.is_resignation_requested() && !effect_queue.has_resigned {
-            effect_queue.has_resigned = true;
-            effect_queue.effects.push_back(ChangeEffect::Resign);
+        if leader.is_resignation_requested() {
+            self.resign();
         }
     }
 

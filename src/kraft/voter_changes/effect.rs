@@ -46,8 +46,14 @@ pub enum ChangeEffect {
         /// The leader. Only for `UpdateRaftVoter`.
         leader: Option<CurrentLeader>,
     },
-    /// Stop leading, and call [`close`](super::VoterChanges::close): the leader's own removal is
-    /// committed. It comes at most once.
+    /// Stop leading. The epoch is closed already, so drop each append that you have only queued. This
+    /// effect comes at most once, for one of two reasons:
+    ///
+    /// - The leader's own removal is committed.
+    /// - Its log is no longer the one that it has written: the log was truncated, was replaced by a
+    ///   snapshot, or has the first batch of another leader.
+    ///
+    /// In the second case the node may still be a voter, so do not shut it down for this effect alone.
     Resign,
 }
 
