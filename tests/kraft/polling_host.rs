@@ -400,3 +400,31 @@ fn what_happened_to_the_log_before_the_election_ends_no_epoch() {
         assert_eq!(host.poll(), [answer(Ok(()))]);
     }
 }
+
+#[test]
+fn each_append_that_blocks_requests_for_five_timeouts_is_named_once() {
+    let mut host = Host::elected(config(), control_log(&[(2, voters([1, 2, 3]))]));
+    for id in [3, 2] {
+        let records = host.queue_removal(id);
+        let counts = [0, 10_000, 10_001, 60_000].map(|ms| {
+            let (effects, warnings) = warnings(|| host.remove(2, NOW.saturating_add(ms)));
+            assert_eq!(effects.last(), Some(&answer(Err(ChangeError::ChangePending))));
+            warnings.iter().filter(|it| it.contains("waits_for=\"ChangeEffect::Append\"")).count()
+        });
+        assert_eq!(counts, [0, 0, 1, 0], "{id}");
+        // The record was only late.
+        host.append(&records);
+        host.replicate();
+    }
+    assert_eq!(host.changes.leader().voters(), &voters([1]));
+}
+
+#[test]
+fn a_record_that_is_in_the_log_gives_no_warning_though_the_host_has_not_polled() {
+    let mut host = Host::new();
+    let records = host.queue_removal(2);
+    assert_eq!(host.remove(2, NOW), [answer(Err(ChangeError::ChangePending))]);
+    host.append(&records);
+    let (_, warnings) = warnings(|| host.remove(2, NOW.saturating_add(60_000)));
+    assert_eq!(warnings, [""; 0]);
+}

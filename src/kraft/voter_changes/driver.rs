@@ -9,6 +9,7 @@ use super::effect::{ChangeEffect, Connection, ProbeId, ProbeOutcome};
 use super::error::{ChangeError, UpgradeError};
 use super::pending::{ChangeHandler, EffectSink, LeaderView};
 use super::stats::ChangeStats;
+use crate::events::warn;
 use crate::heap;
 use crate::kraft::leader::Leader;
 use crate::kraft::log::{ControlRecord, LogVoters};
@@ -20,6 +21,17 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem::{replace, take};
 
+/// For how many request timeouts a queued voters record blocks requests without a warning.
+const TIMEOUTS_BEFORE_WARNING: i64 = 5;
+
+/// Whether requests have found the last voters record still queued.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Blocking {
+    No,
+    Since(Monotonic),
+    Warned,
+}
+
 /// The effects that the host has not polled yet, and the outstanding probe and append.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct EffectQueue {
@@ -30,6 +42,7 @@ struct EffectQueue {
     awaits_offset: bool,
     /// The leader's log end offset when it queued a voters record that its log has not shown yet.
     queued_at: Option<i64>,
+    blocking: Blocking,
     /// Whether [`ChangeEffect::Resign`] was queued.
     has_resigned: bool,
     /// The counters of [`ChangeDriver::stats`]. `is_pending` is not maintained here.
@@ -44,6 +57,7 @@ impl EffectQueue {
             pending_probe: None,
             awaits_offset: false,
             queued_at: None,
+            blocking: Blocking::No,
             has_resigned: false,
             counters: ChangeStats::ZERO,
         }
@@ -73,6 +87,7 @@ impl EffectSink for EffectQueue {
         if records.iter().any(|record| matches!(record, ControlRecord::Voters(_))) {
             self.awaits_offset = true;
             self.queued_at = Some(leader.log_end_offset());
+            self.blocking = Blocking::No;
         }
         self.effects.push_back(ChangeEffect::Append { records });
         None
@@ -105,6 +120,28 @@ impl ChangeDriver {
     /// that overtakes it can be committed, and its record would then pass for that of a change.
     pub(super) fn start_epoch(&mut self, records: Vec<ControlRecord>, leader: &Leader) {
         self.change_handler.append(records, leader, &mut self.effect_queue);
+    }
+
+    /// Warns once of each voters record that requests keep finding queued. The record may only be
+    /// late, so the leader must not forget it.
+    pub(super) fn check_append(&mut self, log: LogVoters<'_>, now: Monotonic) {
+        let EffectQueue { queued_at, blocking, .. } = &mut self.effect_queue;
+        if queued_at.is_none_or(|end| log.offset >= Some(end)) {
+            return;
+        }
+        let limit_ms = TIMEOUTS_BEFORE_WARNING * i64::from(self.config.request_timeout_ms);
+        match *blocking {
+            Blocking::No => *blocking = Blocking::Since(now),
+            Blocking::Since(first) if now.millis_since(first) > limit_ms => {
+                *blocking = Blocking::Warned;
+                warn!(
+                    waits_for = "ChangeEffect::Append",
+                    "a voters record has not reached the log, and blocks each change of this \
+                     epoch: either that write is slow, or the host has dropped it"
+                );
+            }
+            Blocking::Since(_) | Blocking::Warned => {}
+        }
     }
 
     /// Queues [`ChangeEffect::Resign`], once.
