@@ -29,7 +29,7 @@ jobs:
       - run: cargo run --locked -p kafka-coordination-tour
       - run: >-
           cargo test --locked --no-fail-fast --features wire --lib --test fetch --test producer --test "kraft*"
-          --test simulation --test "group*" --test "topology*" --test conformance
+          --test simulation --test "group*" --test topic_hash --test "topology*" --test conformance
       - run: cargo test --locked -p kafka-coordination-test-broker
       - run: cargo test --locked -p kafka-coordination-quorum
 
