@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 /// The pages that list the deviations.
-const PAGES: [&str; 2] = ["docs/deviations.md", "docs/deviations-edge-cases.md"];
+pub(super) const PAGES: [&str; 2] = ["docs/deviations.md", "docs/deviations-edge-cases.md"];
 
 /// The marker of a deviation in a comment.
 const DEVIATION_MARKER: &str = "Deviation:";

@@ -1,7 +1,7 @@
 //! The links of the pages lead to files and headings that exist, and so do the paths of pages that
 //! the sources name.
 
-use super::{files, numbered_lines, pages};
+use super::{deviations, files, numbered_lines, pages};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -107,8 +107,11 @@ fn each_page_that_a_source_names_exists() {
 #[test]
 fn the_manual_stays_short() {
     let manual = pages().into_iter().filter(|(path, _)| path.starts_with("docs"));
+    // Nobody reads these tables from the top, and each new deviation must get its row.
+    let manual =
+        manual.filter(|(path, _)| !deviations::PAGES.map(Path::new).contains(&path.as_path()));
     let words: usize = manual.map(|(_, page)| page.split_whitespace().count()).sum();
-    assert!(words <= 42_000, "`docs` has {words} words: move what concerns one package beside it");
+    assert!(words <= 26_000, "`docs` has {words} words: move what concerns one package beside it");
 }
 
 #[test]
