@@ -1,12 +1,16 @@
-"""The check that no process has logged a warning, an error or an exception without a known reason."""
+"""The check of what the processes of a scenario have logged.
+
+Each warning or error of our own programs needs a known reason. No list can have all the races of Kafka and its clients,
+so their entries need one only if they are a `SIGN` of harm. Their other entries are printed as notes.
+"""
 
 import re
-import sys
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 from pathlib import Path
+from typing import NamedTuple
 
 from causes import After, forget_causes
 from report import Report
@@ -15,18 +19,50 @@ from report import Report
 HEADER = re.compile(
     r"(?:(?P<local_time>[\d:.]+) )?\[.*?\] (?P<java>TRACE|DEBUG|INFO|WARN|ERROR) "
     r"|(?P<utc>\S+)Z +(?P<rust>TRACE|DEBUG|INFO|WARN|ERROR) "
-    r"|Exception in thread |thread .* panicked at |Traceback \(most recent call last\)|panic: "
+    r"|Exception in thread |(?P<panic>thread .* panicked at )|Traceback \(most recent call last\)|panic: "
 )
 # An exception is printed on the line after its message. Some of Kafka's have no stack trace.
 EXCEPTION = re.compile(r"\n(\w+\.)+[\w$]+(Exception|Error)\b|\n\tat ")
 
+# These count only as an entry's exception or as one of its causes. A message may name one that was never thrown.
+HARMFUL_EXCEPTIONS = (
+    # Wrong bytes, in a request, in a response, or in a file.
+    "Schema|BufferUnderflow|CorrelationId(Mismatch)?|InvalidReceive|KafkaProtocol|InvalidRequest|UnsupportedVersion"
+    "|MetadataParse|InvalidRecord|RecordValidation|Corrupt(Record|Index|Snapshot)"
+    # A gap or an overlap in a log, or in the sequences of a producer.
+    "|UnexpectedAppendOffset|OffsetsOutOfOrder|OutOfOrderSequence|LogTruncation"
+    # A transaction has failed.
+    "|InvalidTxnState|ProducerFenced"
+)
+SIGN = re.compile(
+    rf"\n(Caused by: )?(\w+\.)+({HARMFUL_EXCEPTIONS})(Exception|Error)\b"
+    # Kafka's generated parsers throw a plain `RuntimeException`.
+    r"|Error reading (byte array|field)|Tried to (allocate|read) .* but there are only|was serialized as null"
+    # A log or a snapshot cannot be read.
+    r"|Error loading metadata log record|Deserializing record .* failed|Replaying record .* at offset .* failed"
+    r"|Found invalid (messages|offset)|Corruption found|Found a corrupted index"
+    r"|(Record|batch|Snapshot) is corrupt|Encountered corrupt message|segment may be corrupt"
+    # Committed records may be lost.
+    r"|below high watermark|Non-monotonic update of high watermark|to current leader's latest offset"
+    # An application has got an error, or a thread has died. A traceback that a library logs begins further down.
+    r"|exception in a client|^UNCAUGHT (Exception in thread |panic: |Traceback.*\n.*, in <module>)"
+)
+
 # By log file: how many of its bytes have been checked, and whether a broker or a controller writes it.
 _checked: dict[Path, int] = {}
 _servers: set[Path] = set()
-# By log file: the bytes that were written between a SIGTERM and the next start.
-_shutdowns: dict[Path, list[range]] = {}
-# The last line of an entry from those bytes.
-IN_SHUTDOWN = "logged after SIGTERM"
+
+
+class Entry(NamedTuple):
+    logged_at: float | None
+    # Its level, its message and its stack trace.
+    text: str
+    # Our programs are those in Rust.
+    is_ours: bool
+
+    @property
+    def needs_reason(self) -> bool:
+        return self.is_ours or SIGN.search(self.text) is not None
 
 
 def watch(log: Path, is_server: bool) -> None:
@@ -34,13 +70,6 @@ def watch(log: Path, is_server: bool) -> None:
     _checked.setdefault(log, 0)
     if is_server:
         _servers.add(log)
-    size = log.stat().st_size
-    _shutdowns[log] = [range(it.start, min(it.stop, size)) for it in _shutdowns.get(log, [])]
-
-
-def mark_shutdown(log: Path) -> None:
-    """Notes that the process of this file is about to get SIGTERM."""
-    _shutdowns.setdefault(log, []).append(range(log.stat().st_size, sys.maxsize))
 
 
 def time_of(header: re.Match[str]) -> float | None:
@@ -54,32 +83,29 @@ def time_of(header: re.Match[str]) -> float | None:
     return None
 
 
-def problems(log: Path, start: int, content: bytes) -> Iterator[tuple[float | None, str]]:
-    """The entries of these bytes of a file that need a reason: the time of each, and its text with its stack trace.
+def problems(log: Path, content: bytes) -> Iterator[Entry]:
+    """The warnings, errors and exceptions in these bytes of a file.
 
     A client logs every error code that it retries, so only its exceptions count.
     """
-    entries: list[tuple[int, re.Match[str], list[str]]] = []
-    for raw in content.splitlines(keepends=True):
-        line = raw.decode(errors="replace").rstrip("\r\n")
+    entries: list[tuple[re.Match[str], list[str]]] = []
+    for raw in content.splitlines():
+        line = raw.decode(errors="replace")
         if header := HEADER.match(line):
-            entries.append((start, header, [line[header.end() :] if header["java"] or header["rust"] else line]))
+            entries.append((header, [line[header.end() :] if header["java"] or header["rust"] else line]))
         elif entries:
-            entries[-1][2].append(line)
-        start += len(raw)
-    for position, header, lines in entries:
+            entries[-1][1].append(line)
+    for header, lines in entries:
         level = header["java"] or header["rust"] or "UNCAUGHT"
-        if any(position in it for it in _shutdowns[log]):
-            lines.append(IN_SHUTDOWN)
-        entry = "\n".join(lines)
-        if level == "UNCAUGHT" or (level in ("WARN", "ERROR") and (log in _servers or EXCEPTION.search(entry))):
-            yield time_of(header), f"{level} {entry}"
+        text = "\n".join(lines)
+        if level == "UNCAUGHT" or (level in ("WARN", "ERROR") and (log in _servers or EXCEPTION.search(text))):
+            yield Entry(time_of(header), f"{level} {text}", is_ours=bool(header["rust"] or header["panic"]))
 
 
-def explains(expected: str | After, log: Path, logged_at: float | None, entry: str) -> bool:
+def explains(expected: str | After, log: Path, entry: Entry) -> bool:
     if isinstance(expected, After):
-        return expected.applies(log, logged_at) and explains(expected.pattern, log, logged_at, entry)
-    return re.search(expected, entry) is not None
+        return expected.applies(log, entry.logged_at) and explains(expected.pattern, log, entry)
+    return re.search(expected, entry.text) is not None
 
 
 def summary_of(entry: str) -> str:
@@ -96,8 +122,9 @@ def check_logs(report: Report, expected: Iterable[str | After]) -> None:
     """Checks what was logged since the last check against these regular expressions, and counts their matches."""
     patterns = dict.fromkeys(expected)
 
-    def unexpected() -> tuple[Counter[str], Counter[str], dict[Path, int]]:
+    def unexpected() -> tuple[Counter[str], Counter[str], Counter[str], dict[Path, int]]:
         found: Counter[str] = Counter()
+        notes: Counter[str] = Counter()
         matches = Counter({str(it): 0 for it in patterns})
         ends = {}
         for log, start in _checked.items():
@@ -105,27 +132,28 @@ def check_logs(report: Report, expected: Iterable[str | After]) -> None:
                 file.seek(start)
                 content = b"".join(file.read().rpartition(b"\n")[:2])
             ends[log] = start + len(content)
-            for logged_at, entry in problems(log, start, content):
-                reasons = [str(it) for it in patterns if explains(it, log, logged_at, entry)]
+            for entry in problems(log, content):
+                reasons = [str(it) for it in patterns if explains(it, log, entry)]
                 matches.update(reasons)
                 if not reasons:
-                    found[f"{log.name}: {summary_of(entry)}"] += 1
-        return found, matches, ends
+                    (found if entry.needs_reason else notes)[f"{log.name}: {summary_of(entry.text)}"] += 1
+        return found, notes, matches, ends
 
-    found, matches, ends = unexpected()
+    found, notes, matches, ends = unexpected()
     if found:
         # A stack trace that explains an entry may not have been written yet.
         time.sleep(1)
-        found, matches, ends = unexpected()
+        found, notes, matches, ends = unexpected()
     _checked.update(ends)
     report.log_matches.update(matches)
+    for summary, count in notes.most_common():
+        print(f"note {count} x {summary}", flush=True)
     listed = "".join(f"\n     {count} x {summary}" for summary, count in found.most_common())
-    report.check("no log has an unexpected warning, error or exception", not found, listed)
+    report.check("no log has an unexpected warning of ours, or a sign of harm", not found, listed)
 
 
 def forget_logs() -> None:
     """Ends the checks of all files, whose processes have exited."""
     _checked.clear()
     _servers.clear()
-    _shutdowns.clear()
     forget_causes()

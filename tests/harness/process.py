@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterator
 
 from causes import Cause, causing
-from logs import mark_shutdown, watch
+from logs import watch
 
 _processes = []
 
@@ -68,8 +68,6 @@ class Process:
             raise Died(f"{self.name} is gone: {error}; {self.last_output()}") from error
 
     def signal(self, number):
-        if number == signal.SIGTERM:
-            mark_shutdown(self._log)
         with causing(*self.causes if number != signal.SIGUSR1 else ()):
             self._child.send_signal(number)
 

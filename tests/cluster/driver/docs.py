@@ -7,7 +7,6 @@ import shutil
 import java
 import wire
 from causes import Cause, causing
-from logs import mark_shutdown
 from nodes import WAIT_SECONDS, ExampleBroker, KafkaBroker, wait, write_properties
 from ports import free_ports
 from process import Died, Process
@@ -113,7 +112,6 @@ def cluster_page(report: Report, cluster: ShapesCluster, page: Page) -> None:
     # Both run for a while, so each has its own log.
     successor.log = site.directory / "successor.log"
     successor.log.touch()
-    mark_shutdown(kafka.log)
     successor.start_with(page, "kill ")
     code = kafka.process.ended(WAIT_SECONDS)
     successor.wait_started()
