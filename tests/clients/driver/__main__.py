@@ -61,10 +61,10 @@ from listing import add_list_option, print_list
 from logs import check_logs, forget_logs
 from process import Died, kill_all
 from programs import Missing, build, limit
-from turns import Turns, add_turn_option
+from turns import TURNS, Turns, add_turn_option
 
-# The timeout of the whole run, including installation.
-RUN_SECONDS = 2400
+# The timeout of a run with one turn, including installation. A run of all turns has it for each.
+TURN_SECONDS = 2400
 LOGS, DATA = WORK / "logs", WORK / "data"
 # Flags of the example broker: drop Produce responses, and assign groups without delay.
 LOSSES = "--drop-responses=0.05"
@@ -88,7 +88,8 @@ def main():
     options = arguments()
     if options.list:
         return print_list(catalog.DESCRIPTIONS, partial(catalog.is_selected, prefixes=options.only.split(",")))
-    limit(RUN_SECONDS)
+    seconds = TURN_SECONDS * (TURNS if options.turn is None else 1)
+    limit(seconds)
     report = ClientReport()
     shutil.rmtree(LOGS, ignore_errors=True)
     LOGS.mkdir(parents=True, exist_ok=True)
@@ -147,7 +148,7 @@ def main():
 
     # Kafka's node has one directory, and an external broker one set of topics.
     if is_example:
-        side_by_side(report, memory, files)
+        side_by_side(report, memory, files, seconds)
     else:
         memory()
         files()
@@ -175,12 +176,12 @@ def print_left_out(offered: Collection[str], commands: dict[Kind, list[str]], op
     print(f"For retries, restarts and failed writes: cargo run -p kafka-coordination-check -- {options.against}")
 
 
-def side_by_side(report, first, second):
+def side_by_side(report, first, second, seconds):
     """Runs `second` in a child process, since scenarios spend most of their time waiting. Prints its output last."""
     output, (receiver, sender) = LOGS / "output.txt", multiprocessing.Pipe(duplex=False)
 
     def run_child():
-        limit(RUN_SECONDS)
+        limit(seconds)
         report.reset()
         with output.open("w") as file, redirect_stdout(file):
             second()
