@@ -108,14 +108,14 @@ def explains(expected: str | After, log: Path, entry: Entry) -> bool:
     return re.search(expected, entry.text) is not None
 
 
-def summary_of(entry: str) -> str:
+def summary_of(entry: str, width: int) -> str:
     """Its first two lines and its exception, without numbers, so that similar entries are listed once."""
     lines = entry.splitlines()
     # Python prints the exception after the stack trace, whose lines are indented.
     unindented = [line for line in lines[1:] if not line[:1].isspace()]
     shown = dict.fromkeys(lines[:2] + unindented[:1])
     # Each line is cut by itself, so that a long message leaves room for its exception.
-    return re.sub(r"\d+", "N", " | ".join(line[:400] for line in shown))
+    return " | ".join(re.sub(r"\d+", "N", line)[:width] for line in shown)
 
 
 def check_logs(report: Report, expected: Iterable[str | After]) -> None:
@@ -136,7 +136,9 @@ def check_logs(report: Report, expected: Iterable[str | After]) -> None:
                 reasons = [str(it) for it in patterns if explains(it, log, entry)]
                 matches.update(reasons)
                 if not reasons:
-                    (found if entry.needs_reason else notes)[f"{log.name}: {summary_of(entry.text)}"] += 1
+                    # A note is cut before the contents of a request, which would make each one differ.
+                    counts, width = (found, 400) if entry.needs_reason else (notes, 180)
+                    counts[f"{log.name}: {summary_of(entry.text, width)}"] += 1
         return found, notes, matches, ends
 
     found, notes, matches, ends = unexpected()
