@@ -1,10 +1,10 @@
 //! Arbitrary bytes as producer checkpoints: a load takes memory only in proportion to the bytes, a
-//! refused checkpoint changes nothing, both levels load the same producers, and these survive a round trip.
+//! refused checkpoint changes nothing, all levels load the same producers, and these survive a round trip.
 #![no_main]
 
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
-    BatchHeader, ExpiryTime, PartitionProducers, ProducerConfig, ProducerStates,
+    BatchHeader, ExpiryTime, PartitionProducers, ProducerConfig, ProducerQueue, ProducerStates,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -13,11 +13,37 @@ const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 fuzz_target!(|input: &[u8]| {
     check(input);
     // Prepend the format and a valid checksum, so that parsing reaches the rest.
-    check(&[b"KPC1", &crc32c::crc32c(input).to_be_bytes(), input].concat());
+    for format in [b"KPC1", b"KPC2"] {
+        check(&[format, &crc32c::crc32c(input).to_be_bytes(), input].concat());
+    }
 });
 
 fn new_states() -> ProducerStates {
     ProducerStates::new(ProducerConfig::default().with_expiry_time(ExpiryTime::Append))
+}
+
+/// A queue with its index, for a log that starts and ends at `end`.
+fn load_queue(bytes: &[u8], end: i64) -> Option<ProducerQueue<()>> {
+    let mut queue = ProducerQueue::new(1).with_transaction_index();
+    let mut replay = queue.begin_load(end, NOW).unwrap();
+    replay.restore(bytes).ok()?;
+    queue.finish_load(replay, end).unwrap();
+    queue.set_high_watermark(end);
+    Some(queue)
+}
+
+fn check_queue(bytes: &[u8], end: i64, states: Option<&ProducerStates>) {
+    let mut queue = None;
+    let allocations = allocation_counter::measure(|| queue = load_queue(bytes, end));
+    assert!(allocations.bytes_max <= 4_096 + 20 * bytes.len() as u64);
+    let Some(mut queue) = queue else { return assert!(states.is_none()) };
+    match states {
+        Some(states) => assert!(queue.producers().unwrap().eq(states.producers())),
+        None => assert!(bytes.starts_with(b"KPC2")),
+    }
+    let again = load_queue(&queue.checkpoint(0).unwrap().1, end).unwrap();
+    assert!(again.producers().unwrap().eq(queue.producers().unwrap()));
+    assert_eq!(again.stats().aborted_transactions, 0, "all markers are deleted");
 }
 
 fn check(bytes: &[u8]) {
@@ -30,6 +56,8 @@ fn check(bytes: &[u8]) {
         rebuilt = states.rebuild(Some(bytes), end..end, |_| None, NOW).ok();
     });
     assert!(allocations.bytes_max <= 4_096 + 20 * bytes.len() as u64);
+
+    check_queue(bytes, end, rebuilt.map(|_| &states));
 
     let mut producers = PartitionProducers::new(1);
     let mut replay = producers.begin_load(end, NOW).unwrap();

@@ -18,6 +18,8 @@ pub struct ProducerStats {
     pub ongoing_transactions: usize,
     /// Transactions whose marker is not below the high watermark.
     pub unreplicated_transactions: usize,
+    /// The entries of a [queue's transaction index](super::ProducerQueue::with_transaction_index).
+    pub aborted_transactions: usize,
     /// Verifications that wait for a coordinator, or for their batch.
     pub verifications: usize,
     /// How many producers were evicted at the [limit](super::ProducerConfig::with_producers_max) since
@@ -48,6 +50,7 @@ impl ProducerStates {
             producers: self.table.len(),
             ongoing_transactions: self.transactions.ongoing_count(),
             unreplicated_transactions: self.transactions.unreplicated_count(),
+            aborted_transactions: 0,
             verifications: self.verifications.len(),
             evictions: self.evictions,
             queued_bytes: 0,

@@ -1,9 +1,10 @@
 //! States that commit `5678956` stored, with `serde` or as bytes, are read whole. So are the producer
-//! checkpoint and the producer snapshot of version 0.2.0.
+//! checkpoint and the producer snapshot of version 0.2.0, and the checkpoints of a queue of 0.4.0 and of 0.4.1.
 
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
-    BatchHeader, CachedBatch, ExpiryTime, ProducerConfig, ProducerEntry, ProducerStates, Snapshot,
+    BatchHeader, CachedBatch, ExpiryTime, ProducerConfig, ProducerEntry, ProducerEvent,
+    ProducerQueue, ProducerStates, Snapshot,
 };
 
 #[cfg(feature = "serde")]
@@ -86,4 +87,43 @@ fn a_producer_snapshot_with_earlier_batches_is_read() {
         [(1, 0, vec![1, 2, 3, 4, 5]), (2, 0, vec![6, 7, 8]), (3, 1, vec![]), (4, 0, vec![10, 11])]
     );
     assert_eq!(states.first_undecided_offset(), Some(6));
+}
+
+/// Producer 8 has written at 0 and 5. Producer 7 has aborted at 1 and 2, and committed at 3 and 4. Producer 9 has
+/// begun a transaction at 6.
+#[test]
+fn a_queues_checkpoint_is_read_with_and_without_the_transaction_index() {
+    let (log, now) =
+        (include_bytes!("states/queue.log"), Timestamp::from_millis(1_700_000_000_000));
+    let of_0_4_0 = &include_bytes!("states/queue.checkpoint")[..];
+    let with_index = &include_bytes!("states/queue_with_index.checkpoint")[..];
+    // Only a switch reads the whole log, and only then does a host get its index from the load.
+    for (checkpoint, keeps_index, read_from, markers) in [
+        (of_0_4_0, false, 6, &[][..]),
+        (of_0_4_0, true, 0, &[2]),
+        (with_index, true, 6, &[2]),
+        (with_index, false, 0, &[2]),
+    ] {
+        let mut queue = ProducerQueue::<()>::new(1);
+        if keeps_index {
+            queue = queue.with_transaction_index();
+        }
+        let mut replay = queue.begin_load(0, now).unwrap();
+        assert_eq!(replay.restore(checkpoint), Ok(read_from));
+        replay.push(log).unwrap();
+        queue.finish_load(replay, 7).unwrap();
+        queue.set_high_watermark(7);
+        let mut aborted = Vec::new();
+        while let Some(ProducerEvent::Aborted(entry)) = queue.next_event() {
+            aborted.push(entry);
+        }
+        if keeps_index {
+            aborted = queue.finish_fetch(queue.begin_fetch(0).unwrap(), log).unwrap().1;
+        }
+        assert!(aborted.iter().map(|it| &it.last_offset).eq(markers));
+        let producers =
+            queue.producers().unwrap().map(|(id, it)| (id, it.epoch(), it.window().len()));
+        assert_eq!(producers.collect::<Vec<_>>(), [(7, 2, 0), (8, 0, 2), (9, 0, 1)]);
+        assert_eq!(queue.last_stable_offset(0), Ok(6));
+    }
 }

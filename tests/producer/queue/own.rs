@@ -53,10 +53,7 @@ fn transactional_offsets_are_verified_once_and_end_with_their_marker_also_after_
         broker.send_marker(7, 1, Abort);
         broker.own(offsets(), Some(version));
         assert_eq!(broker.commit(), [Ok(2), Ok(3), Err(InvalidProducerEpoch)]);
-        assert_eq!(
-            (broker.last_stable_offset(), &broker.disk().aborted),
-            (Ok(4), &[(3, 0)].into())
-        );
+        assert_eq!((broker.last_stable_offset(), broker.listed(0)), (Ok(4), vec![(0, 3)]));
     }
 }
 

@@ -1,5 +1,9 @@
 //! Clients and a coordinator meet the guide's host through random faults. After each step, the log has
-//! each batch once and in order, each acknowledgement is true, and the queue agrees with the oracle.
+//! each batch once and in order, each acknowledgement is true, the queue agrees with the oracle, and
+//! consumers get exactly the committed batches.
+
+mod consumers;
+mod storage;
 
 use super::oracle::{Oracle, Row};
 use super::{Broker, Job, Response, TIMEOUT_MS, Tag, encode, header, marker, transactional};
@@ -72,6 +76,14 @@ struct World {
     next_number: u64,
     /// How many have begun since the queue last had room, and those that were open then.
     connections: usize,
+    fetches: Vec<consumers::Fetch>,
+    /// How often the index was replaced or has lost entries other than by a deletion, apart from the
+    /// loads of this broker.
+    index_changes: usize,
+    /// A crash can bring the batches from here on back.
+    durable_start: i64,
+    /// The start of the log when its checkpoint was last lost.
+    known_from: i64,
     reached: BTreeSet<&'static str>,
 }
 
@@ -90,6 +102,10 @@ impl World {
             is_leader: true,
             next_number: 100,
             connections: 0,
+            fetches: Vec::new(),
+            index_changes: 0,
+            durable_start: 0,
+            known_from: 0,
             reached: BTreeSet::new(),
         };
         world.restart();
@@ -98,7 +114,7 @@ impl World {
 
     fn step(&mut self) {
         let (client, few) = (self.random.random_range(0..CLIENTS), self.random.random_range(0..3));
-        match self.random.random_range(0..200) {
+        match self.random.random_range(0..240) {
             0..35 => self.send(client),
             35..70 => {
                 let index = self.random.random_range(0..self.wires.len());
@@ -118,18 +134,21 @@ impl World {
             166 => self.close_old_connections(),
             167..169 => self.refuse(client),
             169..173 => self.broker.wait(self.random.random_range(0..TIMEOUT_MS)),
-            173..176 => {
-                let offset = self.random.random_range(0..=self.broker.disk().high_watermark);
-                let offsets = [0, offset, self.broker.disk().high_watermark];
-                self.broker.delete_below(offsets[few]);
-            }
-            176..178 => self.compact(),
-            178 => self.crash(few),
+            173..176 => self.delete(few),
+            176..178 => self.lose_checkpoint(),
+            178 | 200..202 => self.crash(few),
             179..181 => self.resign(few),
             181..187 => self.follow(client),
             187..195 => self.lead(),
             195 => self.fall_silent(),
             196 => self.evict(),
+            202..206 => self.compact(),
+            206..208 => self.free_compacted_markers(),
+            208..214 => self.begin_fetch(),
+            214..226 => self.advance_fetch(),
+            226..236 => self.transact(client, few == 0),
+            236..238 => self.delete(0),
+            238 => self.fence_during_verification(client),
             _ => self.progress(client),
         }
         self.check();
@@ -138,6 +157,10 @@ impl World {
     fn header(&self, client: usize, sequence: i32) -> BatchHeader {
         let of = if client < FIRST_TRANSACTIONAL { header } else { transactional };
         of(client.try_into().unwrap(), self.clients[client].epoch, sequence)
+    }
+
+    fn oracle(&self) -> Oracle {
+        Oracle::of(&self.broker.partition.host.disk, self.known_from)
     }
 
     fn wire(&mut self, client: usize) -> &mut Wire {
@@ -275,38 +298,17 @@ impl World {
         }
     }
 
-    /// Removes the batches that a producer has replaced and will not retry, and loses the checkpoint.
-    fn compact(&mut self) {
-        let disk = self.broker.disk();
-        let end = disk.batches.iter().position(|it| it.0.base_offset + 1 >= disk.high_watermark);
-        let is_replaced = |it: &BatchHeader| {
-            let mut idempotent = (0..).zip(&self.clients[..FIRST_TRANSACTIONAL]);
-            idempotent.any(|(id, client)| {
-                id == it.producer_id && it.base_sequence + 1 < client.acknowledged
-            })
-        };
-        let replaced = disk.batches[..end.unwrap_or(0)].iter().filter(|it| is_replaced(&it.0));
-        let replaced: Vec<_> = replaced.map(|it| it.0.base_offset).collect();
-        if disk.start == 0 && !replaced.is_empty() && self.broker.partition.host.jobs.is_empty() {
-            self.reached.insert("a compaction");
-            let disk = self.broker.disk();
-            disk.compacted = replaced;
-            disk.checkpoint.as_mut().map(Vec::pop);
-            let end = disk.end();
-            self.broker.truncate(end);
-        }
-    }
-
-    fn crash(&mut self, landed: usize) {
-        let host = &mut self.broker.partition.host;
-        if let Some(Job::Write(write)) = host.jobs.front() {
-            host.disk.store(write.bytes(), landed);
-        }
-        self.restart();
+    fn fence_during_verification(&mut self, index: usize) {
+        self.send(index);
+        self.serve(self.clients[index].connection);
+        self.broker.work();
+        self.fence(index);
+        self.ask_coordinator(true);
     }
 
     fn restart(&mut self) {
         let Broker { tag, ms, version, .. } = self.broker;
+        self.index_changes += self.broker.partition.host.begun_loads;
         self.broker = Broker { tag, ms, version, ..Broker::open(self.broker.disk().clone()) };
         self.broker.queue().set_max_bytes(QUEUE_BYTES);
         self.broker.queue().set_producers_max(PRODUCERS_MAX).unwrap();
@@ -348,7 +350,7 @@ impl World {
             return;
         }
         let (id, client) = (index.try_into().unwrap(), &self.clients[index]);
-        let row = Oracle::of(self.broker.disk()).producers.remove(&id);
+        let row = self.oracle().producers.remove(&id);
         let next = row.filter(|it| it.epoch == client.epoch).map_or(0, |it| it.last_sequence + 1);
         if let Some(Ending { epoch, kind, .. }) = client.ending {
             self.broker.fetch(encode_marker(0, 0, id, epoch, marker(kind)).to_vec());
@@ -401,6 +403,14 @@ impl World {
         self.replicate(0);
         self.check();
         self.read(index);
+    }
+
+    /// Some rounds without a fault, so that a run has many whole transactions.
+    fn transact(&mut self, index: usize, commits: bool) {
+        self.send(index);
+        self.progress(index);
+        self.end_transaction(index, commits);
+        self.progress(index);
     }
 
     /// Without further faults, each batch is acknowledged and each transaction ends.
@@ -461,7 +471,7 @@ impl World {
         }
         let beyond = self.connections + CLIENTS - FIRST_TRANSACTIONAL;
         assert!(queue.stats().queued_bytes < QUEUE_BYTES + beyond * BATCH_BYTES);
-        let oracle = Oracle::of(disk);
+        let oracle = self.oracle();
         let Ok(producers) = queue.producers() else { return };
         let rows: BTreeMap<_, _> = producers.collect();
         for (id, client) in (0..).zip(&self.clients) {
@@ -477,19 +487,10 @@ impl World {
             assert!(is_evicted || row == expected, "producer {id}: {row:?} for {expected:?}");
         }
         assert_eq!(self.broker.last_stable_offset(), Ok(oracle.last_stable_offset));
-        assert_eq!(disk.aborted, oracle.aborted);
-        let (offset, stable) =
-            (self.random.random_range(disk.start..=disk.end()), oracle.last_stable_offset);
-        let fetched = self.broker.partition.fetch(offset, true).unwrap().unwrap().1.into_iter();
-        let overlaps = |it: &(i64, i64)| offset < stable && offset <= it.0 && it.1 < stable;
-        assert!(
-            fetched
-                .map(|it| (it.last_offset, it.first_offset))
-                .eq(oracle.aborted.into_iter().filter(overlaps))
-        );
-        if disk.start > 0 {
-            self.reached.insert("a deletion");
-        }
+        let offset = self.random.random_range(disk.start..=disk.end());
+        let fetched = self.broker.consume(offset).unwrap();
+        let read = disk.read_from(offset).flatten().copied().collect::<Vec<_>>();
+        self.check_response(&oracle, offset..oracle.last_stable_offset, &read, &fetched);
     }
 }
 
@@ -519,5 +520,5 @@ fn each_batch_is_stored_once_with_version_2_of_transactions() {
 fn the_runs_reach_the_rare_states() {
     let reached: BTreeSet<_> =
         exact_seeds(60).flat_map(|seed| run(seed, TransactionVersion::V2)).collect();
-    assert_eq!(reached.len(), 8, "{reached:?}");
+    assert_eq!(reached.len(), 16, "{reached:?}");
 }
