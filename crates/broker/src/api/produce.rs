@@ -21,6 +21,7 @@ use kafka_protocol::messages::{ProduceRequest, ProduceResponse, RequestHeader};
 use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::Instant;
 
 /// The parts of the broker that serve a `Produce` request.
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +69,8 @@ impl ProduceHandler<'_> {
             let topic = topics.by_id_or_name(data.topic_id.into(), &data.name);
             self.stats.topics.of(topic).produces.add(data.partition_data.len());
         }
-        let has_response = request.acks != 0;
+        let (has_response, mut sync_start) = (request.acks != 0, None);
+        peer.has_used_no_acks |= !has_response;
         // All batches of a request share one `block_in_place`, which begins before any log is locked.
         let cost = if self.has_files { usize::MAX } else { cost };
         let appends = async {
@@ -79,7 +81,8 @@ impl ProduceHandler<'_> {
                     Call::Append(call) => {
                         let permits = self.decompression_permits;
                         let permit = if needs_codec { permits.acquire().await.ok() } else { None };
-                        let result = self.append(&topics, &peer.client, call, permit);
+                        let result =
+                            self.append(&topics, &peer.client, call, permit, &mut sync_start);
                         not_appended -= usize::from(result.appended.is_some());
                         waits.extend(result.replication_wait.map(|wait| (id, wait)));
                         result.reply
@@ -119,18 +122,21 @@ impl ProduceHandler<'_> {
         if !is_deferred {
             return responder.respond(exchange);
         }
-        RequestOutcome::Deferred(Deferred(Box::pin(async move {
+        let outcome = Box::pin(async move {
             await_commits(&mut exchange, &mut waits).await;
             responder.respond(exchange)
-        })))
+        });
+        RequestOutcome::Deferred(Deferred { outcome, sync_start })
     }
 
+    /// `sync_start` is lowered to the start of the fsync that the batch's log is in.
     fn append(
         self,
         topics: &Topics,
         client: &ClientStats,
         call: AppendCall,
         permit: Option<SemaphorePermit<'_>>,
+        sync_start: &mut Option<Instant>,
     ) -> AppendResult {
         let Some((topic, Ok(partition))) =
             topics.by_id(call.topic_id()).map(|it| (it, it.partition(call.partition().partition)))
@@ -143,6 +149,9 @@ impl ProduceHandler<'_> {
             call.validate_with(&topic.config.validator, self.replicas.timestamp(), &mut codec);
         drop(permit);
         let result = partition.append(prepared);
+        if self.shares_syncs {
+            *sync_start = partition.sync_start().into_iter().chain(*sync_start).min();
+        }
         match &result.appended {
             Some(appended) if appended.is_duplicate => {
                 self.stats.duplicates.add(1);

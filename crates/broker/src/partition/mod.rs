@@ -63,6 +63,8 @@ pub(crate) struct Partition {
     syncing: Mutex<()>,
     /// Changes only while the log is locked.
     has_sync_task: AtomicBool,
+    /// Since when the task's current fsync runs, or waits for its turn.
+    sync_start: Mutex<Option<tokio::time::Instant>>,
     sync_ended: Notify,
     this: Weak<Self>,
     replicas: Arc<Replicas>,
@@ -94,6 +96,7 @@ impl Partition {
             compacting: Mutex::default(),
             syncing: Mutex::default(),
             has_sync_task: AtomicBool::new(false),
+            sync_start: Mutex::default(),
             sync_ended: Notify::new(),
             this: Weak::clone(this),
             replicas,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::yield_now;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// How many logs are fsynced at a time. Each takes a thread, and one request can name all logs.
 pub(super) const MAX_CONCURRENT_SYNCS: usize = 256;
@@ -43,11 +43,18 @@ impl Partition {
         }
     }
 
+    /// The start of the shared fsync that the log is in.
+    pub(crate) fn sync_start(&self) -> Option<Instant> {
+        *lock(&self.sync_start)
+    }
+
     async fn run_syncs(self: Arc<Self>) {
         loop {
+            *lock(&self.sync_start) = Some(Instant::now());
             let permit = self.replicas.sync_permits.acquire().await;
             let synced = block(|| self.sync());
             drop(permit);
+            *lock(&self.sync_start) = None;
             if let Err(error) = &synced {
                 let (topic, index) = (&self.topic, self.id.partition);
                 SYNC_WARNING.warn(format_args!("{topic}-{index} is not synced: {error}"));

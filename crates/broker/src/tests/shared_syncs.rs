@@ -261,6 +261,50 @@ async fn no_response_duplicate_or_later_request_passes_the_fsync_and_none_times_
     }
 }
 
+/// A client that gives up sends its requests again, so each one that is stored is stored twice.
+#[tokio::test]
+async fn behind_an_overdue_fsync_only_the_requests_of_a_client_that_has_left_are_dropped() {
+    const LATER: i64 = 100;
+    let directory = Directory::new("shared-overdue").unwrap();
+    let (test_broker, mut client, _) = node(&directory, "").await;
+    let mut producers = Vec::new();
+    for (name, acks) in [("leaves", -1), ("stays", -1), ("no-acks", 0)] {
+        let request = produce(&client.create(name, 1).await.unwrap(), 0, record()).with_acks(acks);
+        producers.push((name, Client::connect(test_broker.address).await.unwrap(), request));
+    }
+    let paused = test_broker.broker.replicas.pause_syncs().await;
+    for (name, client, request) in &mut producers {
+        send(client, request).await;
+        await_end(&test_broker, name, 1).await;
+    }
+    sleep(Duration::from_millis(5_500)).await;
+    // The first one also tries a new connection.
+    let retry = producers[0].2.clone();
+    producers.push(("leaves", Client::connect(test_broker.address).await.unwrap(), retry));
+    for (name, client, request) in &mut producers {
+        for _ in 0..LATER {
+            send(client, request).await;
+        }
+        // The broker cannot tell this from a close.
+        if *name != "stays" {
+            client.shut_down().await.unwrap();
+        }
+    }
+    wait_until("the retry", || offsets(&test_broker, "leaves").1 >= 2).await;
+    assert_waits(&mut producers[1].1).await;
+    drop(paused);
+
+    for offset in 0..=LATER {
+        assert_eq!(produced(&mut producers[1].1).await, (0, offset));
+    }
+    for (_, client, _) in producers.iter_mut().filter(|it| it.0 != "stays") {
+        let ended = async { while client.receive().await.unwrap().is_some() {} };
+        timeout(Duration::from_secs(60), ended).await.unwrap();
+    }
+    let ends = ["leaves", "stays", "no-acks"].map(|name| offsets(&test_broker, name).1);
+    assert_eq!(ends, [2, LATER + 1, LATER + 1]);
+}
+
 #[tokio::test]
 async fn with_a_raised_flush_messages_only_the_batch_that_reaches_it_begins_a_wait() {
     let directory = Directory::new("shared-raised").unwrap();
