@@ -150,11 +150,9 @@ impl Args {
         // A single node creates its directory, and would start empty beside the one that was meant.
         if !self.is_clustered()
             && dirs.iter().any(|it| !it.exists())
-            && let Some(cause) = misreading(list.value)
+            && let Some(message) = misreading(list.value)
         {
-            return Err(list.error(format_args!(
-                "the directory does not exist, and {cause}. If the name is right, create the directory"
-            )));
+            return Err(list.error(message));
         }
         if dirs.len() > 1 && !self.is_clustered() {
             return Err(list.error("a single node has one directory. Keep one"));
@@ -192,22 +190,30 @@ impl Args {
 }
 
 /// Why a path is probably not the one that its author has meant, with the remedy.
-fn misreading(path: &str) -> Option<&'static str> {
+fn misreading(path: &str) -> Option<String> {
     const QUOTES: [char; 2] = ['"', '\''];
     let bytes: Vec<u8> = path.chars().map(|it| it.try_into().unwrap_or(b'?')).collect();
-    Some(if path.split([' ', '\t']).skip(1).any(|word| word.starts_with(['#', '!'])) {
+    let cause = if path.split([' ', '\t']).skip(1).any(|word| word.starts_with(['#', '!'])) {
         "a comment behind a value is a part of it. Give the comment a line of its own"
     } else if path.starts_with(QUOTES) || path.ends_with(QUOTES) {
         "quotes are a part of its name. Remove them"
     } else if path.starts_with('~') {
         "~ does not stand for the home directory here. Write the whole path"
     } else if bytes.utf8_chunks().any(|it| !it.valid().is_ascii()) {
-        r"its name is in UTF-8, but the file is read as ISO-8859-1. Write a letter such as é as \u00e9"
+        // The directory that the operator sees in the file may well exist.
+        return Some(
+            "the name is in UTF-8, but the file is read as Latin-1 (ISO-8859-1), as in Kafka, so it \
+             names another directory. Write a letter such as é as \\u00e9"
+                .into(),
+        );
     } else if bytes.iter().any(u8::is_ascii_control) {
         r"its name has a control character, as from \t. Write a backslash as \\"
     } else {
         return None;
-    })
+    };
+    Some(format!(
+        "the directory does not exist, and {cause}. If the name is right, create the directory"
+    ))
 }
 
 /// Validates the keys that `--config` takes without a file too.

@@ -89,6 +89,19 @@ fn a_single_node_creates_no_directory_whose_name_looks_misread() {
 }
 
 #[test]
+fn an_existing_directory_whose_name_is_in_utf_8_is_not_reported_as_missing() {
+    let root = Directory::new("oversight-latin").unwrap();
+    let path = root.path().join("josé/kafka");
+    fs::create_dir_all(&path).unwrap();
+    let file = format!("log.dirs={}", path.display());
+    let error = Args::with_properties(file.clone(), "").unwrap_err().to_string();
+    assert!(error.contains("the file is read as Latin-1 (ISO-8859-1), as in Kafka"), "{error}");
+    assert!(!error.contains("not exist") && !error.contains("create"), "{error}");
+    let escaped = Args::with_properties(file.replace("josé", r"jos\u00e9"), "").unwrap();
+    assert_eq!(escaped.data_dir, Some(path));
+}
+
+#[test]
 fn without_a_file_the_keys_of_a_file_are_refused() {
     for key in ["log.dirs", "listeners", "authorizer.class.name", "ssl.keystore.location"] {
         assert_eq!(refused(&format!("--in-memory --override {key}=a"), &[], ""), [key]);
