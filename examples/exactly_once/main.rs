@@ -10,13 +10,16 @@
 //! It takes 10,000 connections, or 32 fewer than `ulimit -n` leaves. A further one replaces an idle one, or
 //! is closed. All requests that have arrived during a sync share the next one, also those of one connection. The
 //! broker's thread waits for each sync, so a slow disk delays all clients. For slow storage, execute its requests
-//! elsewhere, as `diskless` does.
+//! elsewhere, as `diskless` does. If a client leaves while it has waited for five seconds, its unread requests are
+//! dropped, unless they have `acks=0`.
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 
 mod store;
 
 use kafka_coordination::wire::bytes::{Buf, Bytes};
+use kafka_coordination::wire::decode_request;
+use kafka_coordination::wire::kafka_protocol::messages::RequestKind;
 use kafka_coordination::wire::standalone::{
     Broker, BrokerConfig, CallError, ConnectionId, Output, StorageId, StorageResponse,
 };
@@ -24,14 +27,14 @@ use kafka_coordination::{Clock, Random, SystemClock};
 use std::collections::HashMap;
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
-use std::io::{BufReader, Read, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{IpAddr, Shutdown, TcpListener, TcpStream};
 use std::num::NonZeroU32;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use store::{Store, create_directory};
 use tracing_subscriber::filter::LevelFilter;
 
@@ -45,6 +48,8 @@ static READ_AHEAD_ROOM: AtomicUsize = AtomicUsize::new(256 << 20);
 const READ_AHEAD_PARTS: usize = 64;
 /// A connection passes on this many requests at once.
 const MAX_PIPELINED_REQUESTS: usize = 1_024;
+/// A client that has waited this long may have given up.
+const OVERDUE: Duration = Duration::from_secs(5);
 /// Half are for the store's files, and half for sockets that the broker has not taken yet, or has closed.
 const SPARE_DESCRIPTORS: usize = 32;
 
@@ -217,9 +222,12 @@ fn accept(socket: Socket, address: IpAddr, events: &mpsc::Sender<Event>) -> Resu
     let (socket, own_events) = (Arc::new(socket), events.clone());
     let ((sender, responses), (reply, connected)) = (mpsc::channel(), mpsc::channel());
     let connect = Event::Connect(address, (Arc::clone(&socket), sender), reply);
+    let accepted_at = Instant::now();
     thread::Builder::new().spawn(move || match connected.recv() {
         Ok(Ok(connection)) => {
-            if let Err(error) = serve(connection, &socket.stream, &own_events, &responses) {
+            if let Err(error) =
+                serve(connection, accepted_at, &socket.stream, &own_events, &responses)
+            {
                 log(format_args!("disconnected: {error}"));
             }
             let _ = own_events.send(Event::Disconnect(connection));
@@ -235,21 +243,48 @@ fn accept(socket: Socket, address: IpAddr, events: &mpsc::Sender<Event>) -> Resu
 /// Passes on all requests that have arrived, and writes their responses, until the connection ends.
 fn serve(
     connection: ConnectionId,
+    accepted_at: Instant,
     mut socket: &TcpStream,
     events: &mpsc::Sender<Event>,
     responses: &mpsc::Receiver<Vec<Bytes>>,
 ) -> Result<()> {
     let (mut reader, mut input) = (BufReader::new(socket), Vec::new());
     let mut ahead = ReadAhead { room: &READ_AHEAD_ROOM, bytes: 0 };
+    // When the last overdue wait for the broker's thread has ended.
+    let mut stall_end = (accepted_at.elapsed() >= OVERDUE).then(Instant::now);
     while let Some(frames) = read_frames(&mut reader, &mut input, &mut ahead)? {
-        let count = frames.len();
+        // The broker has not seen these requests wait, so it would store them beside their retries.
+        // A producer with `acks=0` sends none, and takes its records for delivered.
+        if stall_end.is_some_and(|it| it.elapsed() < OVERDUE)
+            && has_ended(&mut reader)?
+            && !frames.iter().any(has_no_acks)
+        {
+            return Ok(());
+        }
+        let (count, start) = (frames.len(), Instant::now());
         events.send(Event::Receive(connection, frames))?;
         for _ in 0..count {
             socket.write_all(&responses.recv().or(Err("the broker has closed it"))?.concat())?;
             events.send(Event::Sent(connection))?;
         }
+        if start.elapsed() >= OVERDUE {
+            stall_end = Some(Instant::now());
+        }
     }
     Ok(())
+}
+
+/// Whether the client has closed the connection, and all that it has sent is read.
+fn has_ended(reader: &mut BufReader<&TcpStream>) -> Result<bool> {
+    reader.get_ref().set_nonblocking(true)?;
+    let has_ended =
+        reader.fill_buf().map_or_else(|it| it.kind() != ErrorKind::WouldBlock, <[u8]>::is_empty);
+    reader.get_ref().set_nonblocking(false)?;
+    Ok(has_ended)
+}
+
+fn has_no_acks(frame: &Bytes) -> bool {
+    matches!(decode_request(frame.clone()), Ok((_, RequestKind::Produce(it))) if it.acks == 0)
 }
 
 /// The bytes that a connection has taken from the room to read ahead.
@@ -372,6 +407,7 @@ mod tests {
     use std::fs;
     use std::net::SocketAddr;
     use std::path::PathBuf;
+    use std::sync::Mutex;
     use store::tests::new_directory;
 
     /// A broker with the topic `t`. Each of its writes begins 20 ms late.
@@ -379,6 +415,8 @@ mod tests {
         path: PathBuf,
         address: SocketAddr,
         syncs: Arc<AtomicUsize>,
+        /// A sync hangs while this is locked.
+        disk: Arc<Mutex<()>>,
     }
 
     impl SlowBroker {
@@ -387,7 +425,8 @@ mod tests {
             let (address, clock) = (listener.local_addr().unwrap(), SystemClock::new());
             let store = Store::open(&path, clock).unwrap();
             let mut host = Host::new(BrokerConfig::new(HOST, 1), store, clock, 1).unwrap();
-            let broker = Self { path, address, syncs: Arc::default() };
+            let broker = Self { path, address, syncs: Arc::default(), disk: Arc::default() };
+            let disk = Arc::clone(&broker.disk);
             let (syncs, (sender, events)) = (Arc::downgrade(&broker.syncs), mpsc::channel());
             thread::spawn(move || run_listener(&listener, 100, &sender));
             thread::spawn(move || {
@@ -396,6 +435,7 @@ mod tests {
                     if !host.store.is_synced() {
                         syncs.fetch_add(1, Ordering::SeqCst);
                         thread::sleep(Duration::from_millis(20));
+                        drop(disk.lock());
                     }
                     host.wait(&events).unwrap();
                 }
@@ -445,11 +485,16 @@ mod tests {
 
     /// Produce (0) version 3 with `acks=1`, and with a timeout of 10 ms, which each sync outlasts.
     fn produce(record: u32) -> Vec<u8> {
+        produce_with(1, record)
+    }
+
+    fn produce_with(acks: u8, record: u32) -> Vec<u8> {
         let (header, value) =
             (BatchHeader::new(SystemClock::new().timestamp()), format!("<{record}>"));
         let batch = encode_records(header, [(&b""[..], Some(value.as_bytes()))]).unwrap();
-        let fields = b"\xff\xff\xff\xff\0\x01\0\0\0\x0a\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\0";
-        framed(&[&b"\0\0\0\x03"[..], &record.to_be_bytes(), fields, &framed(&batch)].concat())
+        let start = [&b"\0\0\0\x03"[..], &record.to_be_bytes(), b"\xff\xff\xff\xff\0"].concat();
+        let fields = b"\0\0\0\x0a\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\0";
+        framed(&[&start[..], &[acks], fields, &framed(&batch)].concat())
     }
 
     #[test]
@@ -468,6 +513,43 @@ mod tests {
             let syncs = broker.into_sync_count();
             assert!(syncs <= 20, "{syncs} syncs for {count} requests");
         }
+    }
+
+    /// Sends one request, and 100 more once its sync has hung for over five seconds. Returns how many
+    /// responses come, and how many records are stored.
+    fn produce_during_a_hung_sync(acks: u8, leaves: bool) -> (u32, u32) {
+        let broker = SlowBroker::start(&format!("hung-{acks}-{leaves}"));
+        let (mut socket, hung) = (broker.connect(), broker.disk.lock().unwrap());
+        socket.write_all(&produce_with(acks, 0)).unwrap();
+        while broker.syncs.load(Ordering::SeqCst) == 0 {
+            thread::sleep(Duration::from_millis(10));
+        }
+        thread::sleep(Duration::from_millis(5_500));
+        let later: Vec<_> = (1..=100).flat_map(|it| produce_with(acks, it)).collect();
+        socket.write_all(&later).unwrap();
+        if leaves {
+            // The broker cannot tell this from a close.
+            socket.shutdown(Shutdown::Write).unwrap();
+        }
+        drop(hung);
+        let mut responses = 0;
+        while responses <= 100 && socket.peek(&mut [0]).unwrap() > 0 {
+            assert_eq!(broker.acknowledged(&socket, responses), responses);
+            responses += 1;
+        }
+        let mut next = broker.connect();
+        next.write_all(&produce(101)).unwrap();
+        let stored = broker.acknowledged(&next, 101);
+        broker.into_sync_count();
+        (responses, stored)
+    }
+
+    /// A client that gives up sends its requests again, so each one that is stored is stored twice.
+    #[test]
+    fn behind_an_overdue_sync_only_the_requests_of_a_client_that_has_left_are_dropped() {
+        let runs = [(1, true), (1, false), (0, true)]
+            .map(|(acks, leaves)| thread::spawn(move || produce_during_a_hung_sync(acks, leaves)));
+        assert_eq!(runs.map(|it| it.join().unwrap()), [(1, 1), (101, 101), (0, 101)]);
     }
 
     #[test]
