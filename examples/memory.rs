@@ -2,10 +2,10 @@
 //! message types of `kafka-protocol`.
 //!
 //! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest takes
-//! from the crate only its error codes, its reader of batches, `bytes` and `kafka-protocol`.
+//! from the crate only its error codes, its reader of batches, its codecs, `bytes` and `kafka-protocol`.
 //!
-//! It never calls `expire`, so a partition that gets no more batches keeps its producers. It refuses
-//! to look for a time inside a compressed batch. A restart loses all records.
+//! It never calls `expire`, so a partition that gets no more batches keeps its producers. A restart
+//! loses all records.
 //!
 //! `cargo run --example memory --features codecs,wire -- PORT [PORT THAT CLIENTS ARE SENT TO]`
 
@@ -16,7 +16,7 @@ use kafka_coordination::codecs::Codecs;
 use kafka_coordination::fetch::{CacheConfig, FetchCache, PartitionRead};
 use kafka_coordination::producer::{
     BatchDecision, ClientRequest, LogError, LogValidator, PartitionProducers,
-    PartitionProducersError, ProducerConnection, RecordBatch,
+    PartitionProducersError, ProducerConnection, RecordBatch, RecordCodec,
 };
 use kafka_coordination::wire::fetch::{FetchSender, ResponseBuilder, with_request};
 use kafka_coordination::wire::{Preamble, decode_request, encode_response};
@@ -42,6 +42,7 @@ use kafka_coordination::wire::kafka_protocol::messages::{
     ListOffsetsResponse, MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse,
     RequestKind, ResponseKind,
 };
+use kafka_coordination::wire::kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io::{Read, Write};
@@ -106,12 +107,16 @@ impl Log {
             if batch.header().max_timestamp.as_millis() < time {
                 continue;
             }
-            for record in batch.records().map_err(|_| ErrorCode::UnsupportedCompressionType)? {
-                let record = record?;
-                if record.timestamp.as_millis() >= time {
-                    let offset = batch.header().base_offset + i64::from(record.offset_delta);
-                    return Ok((offset, record.timestamp.as_millis()));
+            let mut found = None;
+            Codecs::default().scan(&batch, &mut |record| {
+                if found.is_none() && record.timestamp.as_millis() >= time {
+                    found = Some(record);
                 }
+                Ok(())
+            })?;
+            if let Some(record) = found {
+                let offset = batch.header().base_offset + i64::from(record.offset_delta);
+                return Ok((offset, record.timestamp.as_millis()));
             }
         }
         Ok((-1, -1))
@@ -235,10 +240,15 @@ impl Broker {
     }
 
     /// Topics are created on first use.
-    fn metadata(&mut self, request: &MetadataRequest) -> MetadataResponse {
-        let requested = request.topics.iter().flatten().filter_map(|topic| topic.name.clone());
-        let topics = requested.map(|requested| {
-            let topic = name(&requested);
+    fn metadata(&mut self, request: &MetadataRequest, version: i16) -> MetadataResponse {
+        // No list asks for all topics, and so does an empty one in version 0.
+        let list = request.topics.as_ref().filter(|it| version > 0 || !it.is_empty());
+        let mut requested: Vec<_> = match list {
+            Some(list) => list.iter().filter_map(|it| Some(name(it.name.as_ref()?))).collect(),
+            None => self.logs.keys().map(|(topic, _)| topic.clone()).collect(),
+        };
+        requested.dedup();
+        let topics = requested.into_iter().map(|topic| {
             for partition in 0..PARTITIONS {
                 self.logs.entry((topic.clone(), partition)).or_default();
             }
@@ -246,7 +256,7 @@ impl Broker {
             let known_id = self.names.iter().find(|(_, name)| **name == topic).map(|(&id, _)| id);
             // With a counter, the id of a topic from before a restart would select another topic.
             let id = known_id.unwrap_or_else(|| TopicId::from_u128(rand::random()));
-            self.names.insert(id, topic);
+            self.names.insert(id, topic.clone());
             // ]
             let partitions = (0..PARTITIONS).map(|partition| {
                 MetadataResponsePartition::default()
@@ -256,7 +266,7 @@ impl Broker {
                     .with_isr_nodes(vec![1.into()])
             });
             MetadataResponseTopic::default()
-                .with_name(Some(requested))
+                .with_name(Some(StrBytes::from_string(topic.to_string()).into()))
                 .with_topic_id(id.into())
                 .with_partitions(partitions.collect())
         });
@@ -369,7 +379,7 @@ fn respond(
         }
         RequestKind::Fetch(request) => fetch(shared, &request, version).into(),
         RequestKind::ListOffsets(request) => broker().list_offsets(&request).into(),
-        RequestKind::Metadata(request) => broker().metadata(&request).into(),
+        RequestKind::Metadata(request) => broker().metadata(&request, version).into(),
         RequestKind::ApiVersions(_) => {
             let api = |&[key, first, last]: &[i16; 3]| {
                 ApiVersion::default()
@@ -437,14 +447,25 @@ fn main() -> Result<(), Box<dyn Error>> {
     let broker = Broker { port: advertised.into(), ..Broker::default() };
     let shared = Arc::new((Mutex::new(broker), Condvar::new()));
     println!("listening on 127.0.0.1:{port}");
+    run(&listener, &shared)
+}
+
+/// Gives each connection a thread.
+fn run(listener: &TcpListener, shared: &Arc<SharedBroker>) -> ! {
     loop {
-        let (client, _) = listener.accept()?;
-        let shared = Arc::clone(&shared);
-        std::thread::spawn(move || {
-            if let Err(error) = serve(&shared, client) {
-                println!("a client has gone: {error}");
-            }
+        let started = listener.accept().and_then(|(client, _)| {
+            let shared = Arc::clone(shared);
+            std::thread::Builder::new().spawn(move || {
+                if let Err(error) = serve(&shared, client) {
+                    println!("a client has gone: {error}");
+                }
+            })
         });
+        if let Err(error) = started {
+            // The process may be out of descriptors or threads until a client leaves.
+            eprintln!("no connection is accepted: {error}");
+            std::thread::sleep(Duration::from_millis(100));
+        }
     }
 }
 
@@ -474,7 +495,7 @@ mod tests {
     fn create(broker: &mut Broker, topic: &'static str) -> Option<TopicId> {
         let topic = messages::TopicName(topic.into());
         let topics = vec![MetadataRequestTopic::default().with_name(Some(topic))];
-        let response = broker.metadata(&MetadataRequest::default().with_topics(Some(topics)));
+        let response = broker.metadata(&MetadataRequest::default().with_topics(Some(topics)), 12);
         response.topics.first().map(|it| it.topic_id.into())
     }
 
@@ -492,6 +513,43 @@ mod tests {
         let partitions = response.responses.iter().flat_map(|it| &it.partitions);
         let errors: Vec<_> = partitions.map(|it| it.error_code).collect();
         assert_eq!(errors, [ErrorCode::UnknownTopicId.code(), 0]);
+    }
+
+    #[test]
+    fn a_request_for_all_topics_lists_each_once() {
+        let mut broker = Broker::default();
+        create(&mut broker, "payments");
+        append(&mut broker, 1, batch(-1, 0)).unwrap();
+        let mut listed = |topics, version| {
+            let response =
+                broker.metadata(&MetadataRequest::default().with_topics(topics), version);
+            response
+                .topics
+                .iter()
+                .map(|it| it.name.as_ref().unwrap().to_string())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(listed(None, 1), ["orders", "payments"]);
+        assert_eq!(listed(Some(vec![]), 0), ["orders", "payments"]);
+        assert_eq!(listed(Some(vec![]), 1), [""; 0]);
+    }
+
+    /// Each `accept` of this listener fails while no client waits. Elsewhere its sockets would not block either.
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_client_is_served_after_errors_of_accept() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let address = listener.local_addr().unwrap();
+        std::thread::spawn(move || run(&listener, &Arc::default()));
+        std::thread::sleep(Duration::from_millis(300));
+        let mut client = TcpStream::connect(address).unwrap();
+        client.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        // ApiVersions (18) version 0, with the correlation id 7.
+        client.write_all(b"\0\0\0\x0a\0\x12\0\0\0\0\0\x07\xff\xff").unwrap();
+        let mut response = [0; 10];
+        client.read_exact(&mut response).unwrap();
+        assert_eq!(response[4..], [0, 0, 0, 7, 0, 0]);
     }
 
     /// A batch with one record.
@@ -638,6 +696,21 @@ mod tests {
         let found = [EARLIEST, LATEST, 10, 11, 31].map(|time| log.list_offset(time).unwrap());
         assert_eq!(found, [(0, -1), (3, -1), (0, 10), (1, 30), (-1, -1)]);
         assert_eq!(log.list_offset(-3), Err(ErrorCode::UnsupportedVersion));
+    }
+
+    #[test]
+    fn a_time_is_found_inside_a_compressed_batch() {
+        // Three records in gzip, with the times 10, 30 and 40.
+        let batch =
+            b"\0\0\0\0\0\0\0\0\0\0\0\x55\xff\xff\xff\xff\x02\xd7\xee\xc5\x83\0\x01\0\0\0\x02\0\
+            \0\0\0\0\0\0\x0a\0\0\0\0\0\0\0\x28\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\
+            \xff\xff\xff\0\0\0\x03\x1f\x8b\x08\0\0\0\0\0\0\xff\xe3\x61\x60\x60\x60\x64\x64\
+            \xe0\x61\xd0\x60\x02\x53\x36\x2c\x40\x0a\0\xd1\x9b\x16\xff\x15\0\0\0";
+        let mut broker = Broker::default();
+        append(&mut broker, 0, batch.to_vec()).unwrap();
+        let log = broker.logs.values().next().unwrap();
+        let found = [10, 11, 40, 41].map(|time| log.list_offset(time));
+        assert_eq!(found, [(0, 10), (1, 30), (2, 40), (-1, -1)].map(Ok));
     }
 
     /// Sends a fetch that may wait for an hour, and whose limit for a partition is 0. Partition 1 has
