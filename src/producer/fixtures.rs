@@ -1,8 +1,8 @@
 //! Batches and appends for the unit tests.
 
-use super::batch::{Content, Origin, ProducerBatch};
-use super::states::ProducerStates;
-use super::validation::ProducerVerdict;
+use super::rules::batch::{Content, Origin, ProducerBatch};
+use super::rules::judge::ProducerVerdict;
+use super::state::states::ProducerStates;
 use crate::time::Timestamp;
 
 pub(super) const NOW: Timestamp = Timestamp::from_millis(1_000);

@@ -6,7 +6,7 @@ use super::ProducerQueue;
 use crate::aborted_transaction::AbortedTransaction;
 use crate::error_code::ErrorCode;
 use crate::events::warn;
-use crate::producer::aborted_index::{AbortedIndex, CommittedFetch};
+use crate::producer::state::aborted_index::{AbortedIndex, CommittedFetch};
 use crate::time::Timestamp;
 
 /// The transaction index.
