@@ -47,6 +47,20 @@ pub(super) const UNKNOWN_OUTCOME: ErrorCode = ErrorCode::RequestTimedOut;
 /// transactions, replicas or shared syncs takes a [`ProducerQueue`](super::ProducerQueue) instead.
 /// Storage that assigns offsets needs [`ProducerStates`].
 ///
+/// # Replicas without the queue
+///
+/// A follower writes with [`begin_replica_write`](Self::begin_replica_write), and a new leader calls
+/// [`set_leader_epoch`](Self::set_leader_epoch). With `acks=all`, a response waits until the high watermark has
+/// reached the end of its offsets, also for a duplicate. If the log is truncated, you stop leading, or the
+/// request's timeout passes before that, respond with `REQUEST_TIMED_OUT`.
+///
+/// A written batch counts as a success, so after a truncation the next one could overtake it. **[Take the batch's
+/// receipt](ClientBatch::take_receipt) before [`begin_write`](Self::begin_write), and confirm it only when the high
+/// watermark has reached the end of its offsets**, whatever `acks` is. In every other case, drop the receipt.
+///
+/// If a follower's empty log starts inside the leader's first batch, that write fails with
+/// [`Offsets`](ProducerAppendError::Offsets). Start the log at the error's `base_offset`, and load it again.
+///
 /// # Mistakes of a host
 ///
 /// The crate cannot see these:
@@ -63,7 +77,7 @@ pub(super) const UNKNOWN_OUTCOME: ErrorCode = ErrorCode::RequestTimedOut;
 /// | The log joins or splits batches. | After a load, a retry matches no batch. The client fails, or stores it twice. |
 /// | A response that waits for replication is sent after a truncation or a change of the leader. | Records that are gone are acknowledged. |
 ///
-/// A host that stores checkpoints can make [further ones](super#mistakes-with-checkpoints).
+/// `docs/modules/producer-loads.md` has those with checkpoints.
 #[derive(Debug)]
 pub struct PartitionProducers {
     /// Unless it is loaded, it has only the config.
@@ -396,7 +410,7 @@ impl PartitionProducers {
     /// it. Every later release reads the bytes. O(producers).
     ///
     /// Sync the log, and then store the bytes in place of the previous ones. That needs no lock.
-    /// **Retention and compaction must follow [the rules for checkpoints](super#checkpoints).**
+    /// **Retention and compaction must follow the rules in `docs/modules/producer-loads.md`.**
     ///
     /// `committed` is the offset below which the log is never cut: the high watermark, or without
     /// replicas the synced end offset. If the log ends above it, the checkpoint is kept back, and the

@@ -1,4 +1,4 @@
-//! Warnings about calls that the host has left out: see [the module](crate::producer#mistakes-of-a-host).
+//! Warnings about calls that the host has left out: see [the module](crate::producer::ProducerStates#mistakes-of-a-host).
 
 use core::sync::atomic::{AtomicBool, Ordering};
 

@@ -31,9 +31,7 @@ pub(super) const MIN_CAPACITY: usize = 256;
 /// The `replayed_time` of a state that has replayed no batch.
 pub(super) const NOTHING_REPLAYED: Timestamp = Timestamp::from_millis(i64::MIN);
 
-/// The producer state of a partition's log: Kafka's `ProducerStateManager`.
-///
-/// The [module docs](crate::producer) have an example of an append.
+#[doc = include_str!("states.md")]
 #[derive(Debug)]
 #[doc(alias = "ProducerStateManager")]
 pub struct ProducerStates {
@@ -325,7 +323,7 @@ impl ProducerStates {
     /// O(1) each.
     ///
     /// Hosts that store producers write them together with the batches: see [the
-    /// module](crate::producer#producers-stored-with-the-log).
+    /// module](Self#producers-stored-with-the-log).
     ///
     /// Empty for an append that is out of date, whose commit would fail.
     pub fn staged(&self, append: &Append) -> impl Iterator<Item = (i64, ProducerEntry)> {

@@ -103,7 +103,7 @@ pub(in crate::producer) fn add_index(bytes: &mut Vec<u8>, offset: i64, index: &A
     seal(bytes, INDEXED_FORMAT);
 }
 
-/// Checkpoints: see [the module](crate::producer#checkpoints).
+/// Checkpoints. `docs/modules/producer-loads.md` has their rules.
 impl ProducerStates {
     /// Returns the offset up to which a checkpoint covers the log, and its bytes for
     /// [`rebuild`](Self::rebuild). They have the last five batches and the open transaction of each

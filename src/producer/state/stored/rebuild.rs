@@ -58,7 +58,7 @@ pub enum ProducerLoadError {
 /// The log start offset, and snapshots.
 impl ProducerStates {
     /// Handles a new log start offset. Producers and open transactions stay, even if all their
-    /// records are deleted (KIP-360). They survive a restart only in a [checkpoint](crate::producer#checkpoints).
+    /// records are deleted (KIP-360). They survive a restart only in a [checkpoint](Self::checkpoint).
     #[doc(alias = "onLogStartOffsetIncremented")]
     pub fn on_log_start(&mut self, offset: i64) {
         self.transactions.remove_with_marker_below(offset);
