@@ -1,5 +1,5 @@
 //! The submodules of `group` have no import cycle, and the shared submodules import no group type.
-//! The folders of `producer` import each other as `CONTRIBUTING.md` says.
+//! The folders of `producer` import each other as `docs/architecture.md` says.
 
 use super::{library_lines, source_files};
 use std::collections::{BTreeMap, BTreeSet};
