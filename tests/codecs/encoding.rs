@@ -14,6 +14,14 @@ use rand_pcg::Pcg32;
 use std::io::Write;
 
 #[test]
+fn a_timestamp_before_1970_is_encoded_again() {
+    let sent = crate::batches::one_record(kafka_coordination::Timestamp::from_millis(-5), b"value");
+    let stored = store_as(Zstd, &sent).unwrap();
+    assert_eq!(decompressed(&stored), decompressed(&sent));
+    assert_eq!(RecordBatch::read(&stored).unwrap().header().base_timestamp.as_millis(), -5);
+}
+
+#[test]
 fn non_consecutive_offset_deltas_are_reassigned_only_in_an_uncompressed_batch() {
     let records = [record(0), record(0)].concat();
     let plain = batch(Compression::None, 2, &records);

@@ -41,6 +41,56 @@ fn zstandard_needs_version_7() {
 }
 
 #[test]
+fn a_clients_flags_for_the_append_time_and_the_delete_horizon_have_no_effect() {
+    const DELETE_HORIZON: u8 = 0x40;
+    let config = LogValidator::default();
+    let flagged = BatchHeader { timestamp_type: TimestampType::LogAppendTime, ..header(7, 0, 1) };
+    let stored = [5, 7_200_000].map(|delta| {
+        validate(12, &config, &mut StoreUnread, encode(flagged, &[(0, delta, true)]))
+            .map(|it| it.max_timestamp)
+    });
+    assert_eq!(stored, [Ok(NOW.saturating_add(5)), Err(ErrorCode::InvalidTimestamp)]);
+
+    // Its largest timestamp is wrong, so its header is written again.
+    let mut bytes = encode(header(7, 0, 1), &[(0, 5, true)]);
+    bytes[COMPRESSION] |= DELETE_HORIZON;
+    let batch = receive(&mut ProducerConnection::new(), &config, with_checksum(bytes)).unwrap();
+    assert_eq!(batch.records().bytes()[COMPRESSION] & DELETE_HORIZON, 0);
+}
+
+#[test]
+fn malformed_batches_get_the_errors_that_the_deviations_list() {
+    use ErrorCode::{CorruptMessage, InvalidRecord};
+    const KEY_LENGTH: usize = 65;
+    let intact = encode(header(7, 0, 1), &[(0, 0, false)]);
+    let with_byte = |at: usize, byte| {
+        let mut bytes = intact.clone();
+        bytes[at] = byte;
+        with_checksum(bytes)
+    };
+    for (name, bytes, expected) in [
+        ("trailing bytes", [&intact[..], &[0; 4]].concat(), InvalidRecord),
+        ("a key length of -2", with_byte(KEY_LENGTH, 3), InvalidRecord),
+        (
+            "a timestamp that overflows",
+            encode(header(7, 0, 1), &[(0, i64::MAX, true)]),
+            InvalidRecord,
+        ),
+        (
+            "no producer",
+            one_record(BatchHeader { is_transactional: true, ..header(-1, 0, 1) }),
+            InvalidRecord,
+        ),
+        ("no gzip", with_byte(COMPRESSION, 1), InvalidRecord),
+        ("cut", intact[..intact.len() - 1].to_vec(), CorruptMessage),
+        ("magic 3", with_byte(MAGIC, 3), InvalidRecord),
+    ] {
+        let refused = receive(&mut ProducerConnection::new(), &LogValidator::default(), bytes);
+        assert_eq!(refused.err().map(|it| it.code()), Some(expected), "{name}");
+    }
+}
+
+#[test]
 fn a_producers_append_time_is_taken_only_as_a_create_time() {
     use TimestampType::{CreateTime, LogAppendTime};
     let (none, refused) = (Timestamp::from_millis(-1), Err(ErrorCode::InvalidTimestamp));
