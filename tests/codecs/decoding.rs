@@ -8,7 +8,7 @@ use crate::{STREAMING, lz4, store, store_as};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::log::StreamCodec;
 use kafka_coordination::producer::Compression::{self, Gzip, Lz4, Snappy, Zstd};
-use kafka_coordination::producer::RecordBatch;
+use kafka_coordination::producer::{LogValidator, RecordBatch};
 use lz4_flex::frame::{BlockMode, FrameInfo};
 use proptest::prelude::*;
 use std::io::Write;
@@ -25,7 +25,7 @@ fn linked_lz4_blocks_are_refused_also_if_the_hosts_own_decoder_reads_them() {
         [(BlockMode::Independent, None), (BlockMode::Linked, Some(ErrorCode::InvalidRecord))];
     for (mode, expected) in modes {
         let sent = batch(Lz4, 2, &lz4(FrameInfo::new().block_mode(mode)));
-        let validator = kafka_coordination::producer::LogValidator::default();
+        let validator = LogValidator::default();
         let valid = validator.validate(&sent, 12, crate::NOW, &mut |_, bytes| {
             let mut records = Vec::new();
             std::io::copy(&mut FrameDecoder::new(bytes), &mut records).unwrap();

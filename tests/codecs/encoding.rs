@@ -5,17 +5,17 @@ use crate::batches::{
     put_signed, record, two_records,
 };
 use crate::{store, store_as};
-use kafka_coordination::ErrorCode;
 use kafka_coordination::codecs::Codecs;
 use kafka_coordination::producer::Compression::{self, Zstd};
 use kafka_coordination::producer::{RecordBatch, RecordCodec};
+use kafka_coordination::{ErrorCode, Timestamp};
 use proptest::prelude::*;
 use rand_pcg::Pcg32;
 use std::io::Write;
 
 #[test]
 fn a_timestamp_before_1970_is_encoded_again() {
-    let sent = crate::batches::one_record(kafka_coordination::Timestamp::from_millis(-5), b"value");
+    let sent = one_record(Timestamp::from_millis(-5), b"value");
     let stored = store_as(Zstd, &sent).unwrap();
     assert_eq!(decompressed(&stored), decompressed(&sent));
     assert_eq!(RecordBatch::read(&stored).unwrap().header().base_timestamp.as_millis(), -5);
