@@ -44,6 +44,7 @@ import share
 import stale_offsets
 import standalone
 import static_members
+import steady_sends
 import stored_groups
 import streams
 import streams_groups
@@ -141,6 +142,7 @@ def main():
         table.run_situations(run_scenario, situations, commands, options, program)
         if is_example:
             check.run_scenarios(run_scenario, program, options.turn, has_kafka=JAVA in commands)
+            steady_sends.run_scenarios(run_scenario, commands)
 
     def files() -> None:
         with_files(run_scenario, kinds, options, program)

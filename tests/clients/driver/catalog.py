@@ -33,6 +33,7 @@ import situations
 import stale_offsets
 import standalone
 import static_members
+import steady_sends
 import stored_groups
 import streams
 import streams_groups
@@ -78,6 +79,7 @@ DESCRIPTIONS: Descriptions = {
     "linked": linked.run_scenarios,
     "expired-producer": expired_producers.run_scenarios,
     "concurrent-sends": concurrent_sends.run_scenarios,
+    "steady-sends": steady_sends.run_scenarios,
     "queued-transactions": queued_transactions.run_scenarios,
     "host-stored-groups": stored_groups.kills,
     "host-stored-groups-load": stored_groups.sync_during_load,

@@ -79,7 +79,7 @@ class LossyProxy:
         try:
             with client, socket.create_connection(("127.0.0.1", self.host_port)) as host:
                 while request := frame(client):
-                    host.sendall(request)
+                    host.sendall(self._passed_on(request))
                     # The host handles one request at a time.
                     response = frame(host)
                     if not response or not (response := self._forwarded(request, response)):
@@ -87,6 +87,10 @@ class LossyProxy:
                     client.sendall(response)
         except OSError:
             pass
+
+    def _passed_on(self, request: bytes) -> bytes:
+        """What the host gets of a request."""
+        return request
 
     def _forwarded(self, request: bytes, response: bytes) -> bytes:
         """What the client gets of a response. Nothing closes the connection."""

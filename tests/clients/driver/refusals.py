@@ -55,9 +55,13 @@ class Error(IntEnum):
     UNKNOWN_TOPIC_ID = 100
 
 
+def first_error_position(version: int, response: bytes) -> int:
+    """In a flexible Produce response, the first partition's error follows the topic's id or name, and the index."""
+    return 15 + (16 if version >= 13 else response[10])
+
+
 def first_error(version: int, response: bytes) -> int:
-    """The first partition's error in a flexible Produce response. It follows the topic's id or name, and the index."""
-    return unpack_from(">h", response, 15 + (16 if version >= 13 else response[10]))[0]
+    return unpack_from(">h", response, first_error_position(version, response))[0]
 
 
 class HoldingProxy(LossyProxy):

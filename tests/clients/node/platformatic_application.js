@@ -6,7 +6,12 @@ const readline = require('node:readline')
 const { Producer } = require('@platformatic/kafka')
 
 const [broker, mode] = process.argv.slice(2)
-const producer = new Producer({ clientId: 'application', bootstrapBrokers: [broker], idempotent: mode !== 'default' })
+// With any broker, the client loses a record if it takes a new producer id while a send waits for metadata. That send
+// has the old id and the new sequence. In the mode `steady` it keeps its metadata, so only the first send waits.
+const metadata = mode === 'steady' ? { metadataMaxAge: 3_600_000, repeatOnStaleMetadata: false } : {}
+const idempotent = mode !== 'default'
+const producer = new Producer({ clientId: 'application', bootstrapBrokers: [broker], idempotent, ...metadata })
+if (mode === 'steady') producer.on('client:performWithRetry:retry', operation => console.log(`error retry of ${operation}`))
 // Each open send listens for the producer's end.
 producer.setMaxListeners(0)
 
@@ -30,7 +35,7 @@ async function main() {
     const [command, ...words] = line.split(' ')
     if (command !== 'send') throw new Error(`unknown command ${line}`)
     const sent = send(words)
-    if (mode !== 'concurrent') await sent
+    if (!['concurrent', 'steady'].includes(mode)) await sent
     console.log('done')
   }
   process.exit()
