@@ -142,6 +142,13 @@ def _python(program):
     return [str(_python_environment()), "-B", str(HERE / "python" / program)]
 
 
+def old_kafka_python(version: str) -> list[str]:
+    """Returns the command for a Python that has this version of kafka-python in place of the pinned one."""
+    python, directory = str(_python_environment()), WORK / f"kafka-python-{version}"
+    _run(python, "-m", "pip", "install", "-q", "--upgrade", "--target", str(directory), f"kafka-python=={version}")
+    return ["env", f"PYTHONPATH={directory}", python, "-B"]
+
+
 JAVA = Kind("kafka-clients", "apache-kafka-java", "id", True, False, _java)
 FRANZ_GO = Kind("franz-go", "kgo", "id", True, True, _go)
 KAFKA_PYTHON = Kind("kafka-python", "kafka-python", "name", False, False, lambda: _python("kafka_python_client.py"))
@@ -160,7 +167,7 @@ SARAMA = Kind("sarama", "sarama", "", False, False, partial(_go_library, "sarama
 KAFKA_GO = Kind("kafka-go", "", "", False, False, partial(_go_library, "kafka-go"))
 AIOKAFKA = Kind("aiokafka", "aiokafka", "", False, False, partial(_python, "aiokafka_application.py"))
 
-# It runs only `expired-producer` and `concurrent-sends`.
+# It runs only `expired-producer`, `concurrent-sends` and `steady-sends`.
 _platformatic = partial(_node, "@platformatic/kafka@2.20.0", "platformatic_application.js")
 PLATFORMATIC = Kind("platformatic", "", "", False, False, _platformatic)
 ALL_KINDS = [*KINDS, *OLD_KINDS, SARAMA, KAFKA_GO, AIOKAFKA, PLATFORMATIC]

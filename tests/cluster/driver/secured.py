@@ -12,7 +12,7 @@ import wire
 from cluster import INTERNAL, small_internal_topics
 from java import Clients
 from nodes import Broker, Configs, wait
-from programs import ROOT, run
+from programs import ROOT, Missing, run
 from report import Report
 from security import CERTIFIED, SecuredCluster
 
@@ -32,6 +32,7 @@ OTHERS = {
         f"--operation Read --topic input --group copy- {OPEN}",
         "--operation Write --topic output --transactional-id copier",
     ],
+    "tail": ["--operation Read --topic input"],
     "revoked": ["--operation Read --topic open-3"],
     "creator": [f"--operation Create --operation Describe --topic created- {OPEN}"],
 }
@@ -52,6 +53,19 @@ for partition in range(3):
 producer.flush(120)
 sys.exit(None if errors == [None] * 3 else str(errors))
 """
+# Versions 3.0.0 to 3.0.11 send the replica id 0 in `ListOffsets`, where other consumers send -1.
+OLD_KAFKA_PYTHON = "3.0.11"
+KAFKA_PYTHON = """
+import json, sys
+from itertools import islice
+import kafka
+assert kafka.__version__ == sys.argv[2], kafka.__version__
+configs = json.load(open(sys.argv[1]))
+consumer = kafka.KafkaConsumer(**configs, auto_offset_reset="earliest", consumer_timeout_ms=120_000)
+consumer.assign([kafka.TopicPartition("input", partition) for partition in range(3)])
+count = len(list(islice(consumer, 33)))
+sys.exit(None if count == 33 else f"{count} records")
+"""
 
 
 def secured_cluster(program: Path, directory: Path) -> SecuredCluster:
@@ -64,8 +78,8 @@ def secured_cluster(program: Path, directory: Path) -> SecuredCluster:
 def secured(report: Report, cluster: SecuredCluster) -> None:
     """All nodes use SASL over TLS, and a second listener has mutual TLS. Five principals get the same error codes and
     names from both kinds of broker. Groups and transactions run with the least ACLs, and librdkafka logs in with SCRAM.
-    A removed ACL takes effect within a fetch session. A producer is held within a fifth of its quota, and `--throttle`
-    slows a move down.
+    A consumer of kafka-python 3.0.11, which sends a replica id, needs only READ. A removed ACL takes effect within a
+    fetch session. A producer is held within a fifth of its quota, and `--throttle` slows a move down.
     """
     kafka, first, second = cluster.brokers
     clients = Clients(cluster.site.directory)
@@ -93,15 +107,6 @@ def find_coordinator(cluster: SecuredCluster, broker: Broker, key_type: int, top
     return bool(cluster.await_in_sync().of(topic))
 
 
-def lists_offsets_as_replica(vector: dict) -> bool:
-    if vector["api"] != "ListOffsets":
-        return False
-    request = bytes.fromhex(vector["request"])
-    # The replica id follows the client id, and from version 6 on the header's empty list of tagged fields.
-    (client_id_length,) = struct.unpack_from(">h", request, 8)
-    return struct.unpack_from(">i", request, 10 + client_id_length + (vector["version"] >= 6)) != (-1,)
-
-
 def matrix(report: Report, cluster: SecuredCluster, clients: Clients) -> None:
     """Each principal sends the requests of the vectors to a broker that leads and coordinates everything."""
     kafka, ours, _ = cluster.brokers
@@ -121,10 +126,6 @@ def matrix(report: Report, cluster: SecuredCluster, clients: Clients) -> None:
     # The first round creates the groups and transactional ids that the later ones find.
     responses_of(kafka)
     expected = responses_of(kafka)
-    # The example broker asks for CLUSTER_ACTION here, which none of them has. Kafka 4.4 asks only for DESCRIBE.
-    for index in (index for index, it in enumerate(vectors) if lists_offsets_as_replica(it)):
-        for responses in expected.values():
-            responses[index] = expected["nobody"][index]
     cluster.move_leadership(ours, *TOPICS, *INTERNAL)
     for user, actual in responses_of(ours).items():
         triples = zip(vectors, expected[user], actual, strict=True)
@@ -146,7 +147,7 @@ def real_clients(report: Report, cluster: SecuredCluster, clients: Clients) -> N
     report.check("it gets the endpoints of its listener", ports == {it.mutual_port for it in cluster.brokers}, ports)
 
     sys.path.append(str(ROOT / "tests" / "clients" / "driver"))
-    from kinds import CONFLUENT
+    from kinds import CONFLUENT, old_kafka_python
 
     login = {"sasl.username": "source", "sasl.password": cluster.secrets.passwords["source"]}
     tls = {"security.protocol": "SASL_SSL", "ssl.ca.location": str(cluster.secrets.authority)}
@@ -154,6 +155,16 @@ def real_clients(report: Report, cluster: SecuredCluster, clients: Clients) -> N
     run(CONFLUENT.install()[0], "-c", LIBRDKAFKA, str(cluster.json_file(configs)))
     count = clients("read", copier, "input", 33)
     report.check("librdkafka writes to every broker with SCRAM", count == "33", count)
+
+    python, failure = old_kafka_python(OLD_KAFKA_PYTHON), None
+    login = {"sasl_plain_username": "tail", "sasl_plain_password": cluster.secrets.passwords["tail"]}
+    tls = {"security_protocol": "SASL_SSL", "ssl_cafile": str(cluster.secrets.authority)}
+    configs = {"bootstrap_servers": cluster.brokers[1].address, "sasl_mechanism": "PLAIN"} | login | tls
+    try:
+        run(*python, "-c", KAFKA_PYTHON, str(cluster.json_file(configs)), OLD_KAFKA_PYTHON)
+    except Missing as error:
+        failure = error
+    report.check(f"kafka-python {OLD_KAFKA_PYTHON} reads from every broker with only READ", not failure, failure)
 
 
 def quota(report: Report, cluster: SecuredCluster, clients: Clients) -> None:
