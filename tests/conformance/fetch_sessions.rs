@@ -23,12 +23,34 @@ pub(crate) const SUITE: VectorSuite =
 /// The maximum number of seeds to try until the session ids are in the scenario's `id_order`.
 const MAX_SEEDS: u64 = 10_000;
 
+/// The rule by which a session goes that has been idle for an hour.
+const ABANDONED_RULE: &str = "abandoned session";
+
+/// Once the crate has refused a session that Kafka has, no later step can be compared. So such a scenario
+/// runs again without that rule.
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
+    let (outcome, rule) = replay_with(scenario, false)?;
+    let (outcome, divergence) = match rule {
+        Some(rule) if rule != ABANDONED_RULE => {
+            pins::report_deviation(rule);
+            replay_with(scenario, true)?
+        }
+        _ => (outcome, rule),
+    };
+    divergence.into_iter().for_each(pins::report_divergence);
+    Ok(outcome)
+}
+
+/// Returns the rule at which the comparison has ended too.
+fn replay_with(
+    scenario: &Fields<'_>,
+    admits_unreadable: bool,
+) -> Result<(Outcome, Option<&'static str>), String> {
     let id_order = scenario.value("id_order")?.as_array();
     let id_order: Vec<&str> = id_order.into_iter().flatten().filter_map(Value::as_str).collect();
     for seed in 0..MAX_SEEDS {
         for tracking in [ChangeTracking::Off, ChangeTracking::On] {
-            let mut replay = Replay::new(scenario, seed, tracking)?;
+            let mut replay = Replay::new(scenario, seed, tracking, admits_unreadable)?;
             let result = each_step(scenario, |op, step, expect| replay.step(op, step, expect));
             let ids: Vec<i32> = id_order.iter().filter_map(|it| replay.id_of(it)).collect();
             if !ids.is_sorted() {
@@ -36,10 +58,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             }
             result.map_err(|error| format!("{error}\n  with changes tracked: {tracking:?}"))?;
             if tracking == ChangeTracking::On {
-                if let Some(rule) = replay.divergence {
-                    pins::report_divergence(rule);
-                }
-                return Ok(replay.outcome);
+                return Ok((replay.outcome, replay.divergence));
             }
         }
     }
@@ -70,18 +89,24 @@ struct Replay<'a> {
     totals: (u64, u64, u64),
     live_sessions: BTreeMap<String, ExpectedSession>,
     eviction_ms: i64,
+    admits_unreadable: bool,
     /// The rule by which the crate has other sessions than Kafka. The comparison ends there.
     divergence: Option<&'static str>,
     outcome: Outcome,
 }
 
 impl<'a> Replay<'a> {
-    fn new(scenario: &Fields<'a>, seed: u64, tracking: ChangeTracking) -> Result<Self, String> {
+    fn new(
+        scenario: &Fields<'a>,
+        seed: u64,
+        tracking: ChangeTracking,
+        admits_unreadable: bool,
+    ) -> Result<Self, String> {
         let config = scenario.object("config")?;
         let shards: u32 = config.integer("shards")?;
         let slots = config.integer::<u32>("max_entries")? * shards;
         let session_id_range = config.integer("session_id_range")?;
-        let cache_config = CacheConfig::default()
+        let mut cache_config = CacheConfig::default()
             .with_shards(shards)
             .and_then(|it| it.with_slots(slots))
             .and_then(|it| it.with_eviction_ms(config.integer("eviction_ms").unwrap_or(-1)))
@@ -89,6 +114,9 @@ impl<'a> Replay<'a> {
             .with_first_shard(config.integer("next_shard")?)
             .with_hash_seed(seed)
             .with_change_tracking(tracking);
+        if admits_unreadable {
+            cache_config = cache_config.with_unreadable_sessions();
+        }
         let eviction_ms = config.integer("eviction_ms")?;
         config.check_all_read()?;
         Ok(Self {
@@ -101,6 +129,7 @@ impl<'a> Replay<'a> {
             totals: (0, 0, 0),
             live_sessions: BTreeMap::new(),
             eviction_ms,
+            admits_unreadable,
             divergence: None,
             outcome: Outcome::MatchesKafka,
         })
@@ -139,7 +168,7 @@ impl<'a> Replay<'a> {
                     return Ok(());
                 }
             } else {
-                self.divergence = Some("abandoned session");
+                self.divergence = Some(ABANDONED_RULE);
                 drop(self.begin(step, expect, Monotonic::from_millis(step.integer("now")?))?);
                 let kept = self.cache.export().sessions.into_iter().map(|it| it.id);
                 let kept: Vec<_> = kept.filter(|id| abandoned.contains(id)).collect();
@@ -326,7 +355,7 @@ impl<'a> Replay<'a> {
         check_eq("response error", &response.string("error")?, &result.error.name())?;
         let throttle: i32 = response.integer("throttle_time_ms")?;
         check_eq("throttle time", &throttle, &result.throttle_time_ms)?;
-        if throttle == 0 && result.error == ErrorCode::None {
+        if throttle == 0 && result.error == ErrorCode::None && !self.admits_unreadable {
             let evicts = expect.value("state")?["evictions"].as_u64() > Some(self.totals.2);
             self.divergence = sessionless_rule(kind, fetcher, &reads, evicts);
         }
