@@ -2,6 +2,7 @@
 //! vectors do not label.
 
 use super::Replay;
+use super::requests::offset_of;
 use super::values::{ROLES, task_list, topology_of};
 use crate::group_deviations::{OutputPair, array_items, expected};
 use crate::pins;
@@ -31,7 +32,9 @@ impl Replay {
                 expected(step).get("assignor")?;
                 let inspect = self.coordinator.inspect();
                 let mut groups = inspect.streams_groups();
-                groups.any(|(_, it)| has_task_with_two_candidates(&it)).then_some(QUOTA_RULE)
+                groups
+                    .any(|(_, it)| has_task_with_two_candidates(&it, &step["request"]))
+                    .then_some(QUOTA_RULE)
             })
     }
 
@@ -123,13 +126,22 @@ impl Replay {
 /// The rule for a task whose state two members have: Kafka may try only one that is at its quota.
 pub(crate) const QUOTA_RULE: &str = "candidate_at_quota";
 
-fn has_task_with_two_candidates(group: &InspectedStreamsGroup) -> bool {
-    let mut seen = BTreeSet::new();
-    group.description.members.iter().any(|member| {
+/// The offsets in the step's own request count too, though the group does not have them yet.
+fn has_task_with_two_candidates(group: &InspectedStreamsGroup, request: &Value) -> bool {
+    let reported = array_items(&request["offsets"]).filter_map(|it| offset_of(it).ok());
+    let reported =
+        reported.map(|it| (request["member_id"].as_str(), Task::new(it.subtopology, it.partition)));
+    let held = group.description.members.iter().flat_map(|member| {
         let offsets = member.task_offsets.iter().map(|(task, _)| task);
-        let own: BTreeSet<_> = member.assignment.standby.iter().chain(offsets).collect();
-        own.into_iter().any(|task| !seen.insert(task))
-    })
+        member
+            .assignment
+            .standby
+            .iter()
+            .chain(offsets)
+            .map(|it| (Some(&*member.member_id), it.clone()))
+    });
+    let mut candidates = BTreeMap::new();
+    held.chain(reported).any(|(member, task)| *candidates.entry(task).or_insert(member) != member)
 }
 
 /// Pins the assignment of each described member that has Kafka's tasks and further ones, while its

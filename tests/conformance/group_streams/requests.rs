@@ -25,7 +25,7 @@ fn list_of<'a, T>(
     value.map(|list| array_items(list).map(read).collect()).transpose()
 }
 
-fn offset_of(entry: &Value) -> Result<TaskOffset<'_>, String> {
+pub(super) fn offset_of(entry: &Value) -> Result<TaskOffset<'_>, String> {
     let (partition, offset) = (integer(&entry[1])?, integer(&entry[2])?);
     Ok(TaskOffset { subtopology: str_of(&entry[0])?, partition, offset })
 }
