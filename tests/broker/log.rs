@@ -1,9 +1,8 @@
 //! Validation, appends and replay of one partition's log.
 
+use crate::fixed_codec::FixedCodec;
 use crate::replica::{NOW, Replica, batch, validated};
-use kafka_coordination::broker::{
-    IsolationLevel, LogError, LogValidator, PartitionLog, RecordCodec, RecordSummary,
-};
+use kafka_coordination::broker::{IsolationLevel, LogError, LogValidator, PartitionLog};
 use kafka_coordination::producer::{
     Attempt, BatchHeader, Compression, FirstSequence, ProducerConfig, RecordBatch, TimestampType,
     encode_records,
@@ -138,23 +137,6 @@ fn invalid_records_are_listed_up_to_a_limit() {
     let Err(LogError::Records { code, errors, .. }) = rejected else { panic!("{rejected:?}") };
     assert_eq!(code, ErrorCode::InvalidTimestamp);
     assert!(errors.iter().map(|error| error.index).eq(0..10_000));
-}
-
-/// A codec that encodes the records of every batch as the same fixed bytes.
-struct FixedCodec(Vec<u8>);
-
-impl RecordCodec for FixedCodec {
-    fn scan(
-        &mut self,
-        _: &RecordBatch<'_>,
-        _: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
-    ) -> Result<(), LogError> {
-        panic!("the batch is not compressed")
-    }
-
-    fn encode(&mut self, _: &RecordBatch<'_>, _: Compression) -> Result<Vec<u8>, LogError> {
-        Ok(self.0.clone())
-    }
 }
 
 #[test]

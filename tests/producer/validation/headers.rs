@@ -2,9 +2,10 @@
 
 use super::batches::{NOW, encode, header, with_checksum};
 use super::{check, receive};
+use crate::fixed_codec::FixedCodec;
 use kafka_coordination::producer::{
-    BatchHeader, Compression, LogError, LogValidator, ProducerConnection, RecordBatch, RecordCodec,
-    RecordSummary, StoreUnread, TimestampType,
+    BatchHeader, Compression, LogValidator, ProducerConnection, RecordCodec, StoreUnread,
+    TimestampType,
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 
@@ -119,28 +120,11 @@ fn an_unread_batch_keeps_its_largest_timestamp_and_is_judged_by_it() {
     assert_eq!(results, [Ok(NOW.saturating_add(3_600_000)), Err(ErrorCode::InvalidTimestamp)]);
 }
 
-/// Encodes the records of each batch as a few bytes, which the validation does not read.
-struct Shrink;
-
-impl RecordCodec for Shrink {
-    fn scan(
-        &mut self,
-        _: &RecordBatch<'_>,
-        _: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
-    ) -> Result<(), LogError> {
-        unreachable!("the batch is not compressed")
-    }
-
-    fn encode(&mut self, _: &RecordBatch<'_>, _: Compression) -> Result<Vec<u8>, LogError> {
-        Ok(vec![1; 4])
-    }
-}
-
 #[test]
 fn a_batch_that_is_encoded_again_names_its_new_compression() {
     let mut config = LogValidator::default();
     config.compression = Some(Compression::Lz4);
-    let stored = validate(12, &config, &mut Shrink, one_record(header(7, 0, 1)));
+    let stored = validate(12, &config, &mut FixedCodec(vec![1; 4]), one_record(header(7, 0, 1)));
     assert_eq!(stored.map(|it| it.compression), Ok(Compression::Lz4));
 }
 
