@@ -13,6 +13,7 @@
     reason = "a benchmark, with small numbers"
 )]
 
+mod aborted_index;
 mod append;
 mod cache_miss;
 mod checkpoint;
@@ -25,6 +26,7 @@ mod transactions;
 
 fn main() {
     let mut criterion = timing::criterion();
+    aborted_index::bench(&mut criterion);
     append::bench(&mut criterion);
     cache_miss::bench(&mut criterion);
     checkpoint::bench(&mut criterion);
