@@ -56,7 +56,7 @@ impl<T> ProducerQueue<T> {
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER` if a load or [`retain_aborted`](Self::retain_aborted) has changed the index
     /// meanwhile. `OFFSET_OUT_OF_RANGE` below the [start offset](Self::set_start_offset), and `CORRUPT_MESSAGE`
-    /// if the first batch has a wrong header.
+    /// if the first batch has a wrong header, or if the batches have aborted records and lack their marker.
     pub fn finish_fetch(
         &self,
         fetch: CommittedFetch,

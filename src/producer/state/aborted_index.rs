@@ -1,5 +1,6 @@
 //! The transaction index of a queue that keeps it, or of a load.
 
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -7,6 +8,7 @@ use core::ops::Range;
 use crate::aborted_transaction::{AbortedTransaction, aborted_between};
 use crate::codec::{Reader, RecordBatch, RecordBatchError};
 use crate::error_code::ErrorCode;
+use crate::events::warn;
 use crate::heap;
 
 /// The size of an encoded entry.
@@ -105,9 +107,15 @@ impl AbortedIndex {
         }
         // A consumer skips the producer's batches until it meets the marker. If compaction has removed or
         // emptied that, they are those of later transactions.
-        let aborted = aborted_between(&self.entries, offsets.start..end)
-            .filter(|it| it.last_offset >= end || markers.binary_search(&it.last_offset).is_ok());
-        Ok((batches.len() - rest.len(), aborted.collect()))
+        let (listed, unmarked): (Vec<_>, Vec<_>) =
+            aborted_between(&self.entries, offsets.start..end).partition(|it| {
+                it.last_offset >= end || markers.binary_search(&it.last_offset).is_ok()
+            });
+        let response = batches.split_at(batches.len() - rest.len()).0;
+        if !unmarked.is_empty() {
+            check_compacted(&unmarked, response)?;
+        }
+        Ok((response.len(), listed))
     }
 
     /// Appends the part of the index that a checkpoint up to `end_offset` has.
@@ -131,4 +139,28 @@ impl AbortedIndex {
         let is_sorted = markers.is_sorted_by(|one, next| one < next);
         (is_sorted && index.start_offset <= end_offset).then_some(index)
     }
+}
+
+/// Fails if these batches have records of transactions whose markers they lack. Compaction removes the records
+/// first, so such a marker is damaged, and no list keeps consumers from getting or skipping wrong records.
+fn check_compacted(unmarked: &[AbortedTransaction], mut batches: &[u8]) -> Result<(), ErrorCode> {
+    let mut with_records = BTreeSet::new();
+    while let Ok((batch, rest)) = RecordBatch::read_first(batches) {
+        let header = batch.header();
+        if header.count > 0 {
+            with_records.insert((header.producer_id, header.base_offset));
+        }
+        batches = rest;
+    }
+    let has_records = |it: &&AbortedTransaction| {
+        let first = with_records.range((it.producer_id, it.first_offset)..).next();
+        first.is_some_and(|first| *first < (it.producer_id, it.last_offset))
+    };
+    let Some(it) = unmarked.iter().find(has_records) else { return Ok(()) };
+    warn!(
+        producer_id = it.producer_id,
+        offset = it.last_offset,
+        "A fetch fails, since the log has records of an aborted transaction and lacks its marker."
+    );
+    Err(ErrorCode::CorruptMessage)
 }

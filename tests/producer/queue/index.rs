@@ -1,8 +1,8 @@
 //! The transaction index that a queue keeps. The model has its deletions, compaction and overlapping reads.
 
 use super::oracle::delivered;
-use super::{Broker, Disk, Host as _, encode_records, header, transactional};
-use crate::events::host_mistakes;
+use super::{Broker, Disk, Host as _, encode_records, header, split, transactional};
+use crate::events::{host_mistakes, warnings};
 use crate::host::TODAY;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::producer::MarkerKind::{Abort, Commit};
@@ -146,6 +146,32 @@ fn a_damaged_header_ends_a_response_and_fails_the_next() {
     broker.disk().batches[1].1[MAGIC_POSITION] = 9;
     assert_eq!(broker.consume(0), Ok((broker.disk().batches[0].1.clone(), vec![])));
     assert_eq!(broker.consume(1), Err(ErrorCode::CorruptMessage));
+}
+
+/// A load does not read the batches that its checkpoint covers, and no checksum covers a base offset.
+#[test]
+fn no_damage_of_a_marker_passes_for_compaction() {
+    let mut broker = abort_and_commit(Disk::default());
+    for marker in [2, 4] {
+        for bit in 0..8 * broker.disk().batches[marker].1.len() {
+            broker.disk().batches[marker].1[bit / 8] ^= 1 << (bit % 8);
+            if let Ok((bytes, aborted)) = broker.consume(0) {
+                let has_aborted_batch = split(&bytes).nth(1).is_some();
+                assert_eq!(aborted.len(), usize::from(has_aborted_batch), "bit {bit} at {marker}");
+            }
+            broker.disk().batches[marker].1[bit / 8] ^= 1 << (bit % 8);
+        }
+    }
+}
+
+#[test]
+fn a_fetch_fails_if_compaction_has_removed_a_marker_before_its_records() {
+    let mut broker = abort_and_commit(Disk::default());
+    broker.disk().compact(2, false);
+    let (fetched, warnings) = warnings(|| broker.consume(0));
+    assert_eq!((fetched, warnings.len()), (Err(ErrorCode::CorruptMessage), 1));
+    broker.disk().compact(1, true);
+    assert_eq!(broker.listed(0), []);
 }
 
 #[test]
