@@ -1,7 +1,7 @@
 //! The levels of Kafka's feature `transaction.version`.
 
 /// A level of the cluster's feature `transaction.version`, or the level that a client's request
-/// supports.
+/// supports. A marker has the level of its transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct TransactionVersion(u8);

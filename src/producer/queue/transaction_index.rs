@@ -13,7 +13,7 @@ use crate::time::Timestamp;
 impl<T> ProducerQueue<T> {
     /// Makes a new queue keep the index of its aborted transactions, for [`begin_fetch`](Self::begin_fetch).
     /// It then has no [`Aborted`](super::ProducerEvent::Aborted) events, and its checkpoints contain the index.
-    /// The other types and version 0.4.0 fail those with
+    /// Each queue reads those, but `PartitionProducers`, `ProducerStates` and version 0.4.0 fail them with
     /// [`LaterFormat`](crate::producer::PartitionProducersError::LaterFormat).
     ///
     /// Each abort that the log has takes 32 bytes of a vector, and 34 of each checkpoint. There is no limit,
