@@ -26,7 +26,7 @@ pub(crate) enum Predecessor {
     /// The earlier ones have succeeded, or the client has gone back to its oldest batch.
     None,
     /// One of its producer and partition, whose success is not final. This batch begins `run` sequences
-    /// after the first of its [run](crate::producer::arrival::run::Run).
+    /// after the first of its run, which `arrival::run` defines.
     Unconfirmed { run: i32 },
     /// One whose topic id was unknown, so that it may have been for another topic.
     UnknownTopic,
