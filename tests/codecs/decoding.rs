@@ -4,7 +4,7 @@ use crate::batches::{
     CODECS, HEADER_BYTES, barely_compressible, batch, compressed, record, record_prefix,
     two_records,
 };
-use crate::{STREAMING, lz4, store, store_as};
+use crate::{STREAMING, lz4, store, store_as, zstd_in_small_blocks};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::log::StreamCodec;
 use kafka_coordination::producer::Compression::{self, Gzip, Lz4, Snappy, Zstd};

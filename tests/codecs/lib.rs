@@ -61,3 +61,13 @@ fn lz4(frame: FrameInfo) -> Vec<u8> {
     encoder.write_all(&two_records()).unwrap();
     encoder.finish().unwrap()
 }
+
+/// A Zstandard frame whose blocks have 500 bytes, so that they fit any window.
+fn zstd_in_small_blocks(records: &[u8]) -> Vec<u8> {
+    let mut encoder = zstd::Encoder::new(Vec::new(), 0).unwrap();
+    for block in records.chunks(500) {
+        encoder.write_all(block).unwrap();
+        encoder.flush().unwrap();
+    }
+    encoder.finish().unwrap()
+}

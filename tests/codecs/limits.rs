@@ -4,7 +4,7 @@ use crate::batches::{
     CODECS, HEADER_BYTES, MIB, NOW, barely_compressible, batch, compressed, one_record, record,
     record_prefix, zstd_batch_of_zeros,
 };
-use crate::{STREAMING, lz4, store, store_with};
+use crate::{STREAMING, lz4, store, store_with, zstd_in_small_blocks};
 use allocation_counter::measure;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::codecs::{CachingCodecs, Codecs};
@@ -188,9 +188,7 @@ fn a_kept_decoder_judges_each_batch_as_a_new_one_does() {
     // Two records with the same 20 kB, in blocks of 500 bytes. The second refers to the first.
     let value = &barely_compressible()[..20_000];
     let records = [0, 1].map(|it| [&record_prefix(it, value.len()), value, &[0]].concat()).concat();
-    let mut encoder = zstd::Encoder::new(Vec::new(), 0).unwrap();
-    records.chunks(500).try_for_each(|it| encoder.write_all(it).and(encoder.flush())).unwrap();
-    let valid = encoder.finish().unwrap();
+    let valid = zstd_in_small_blocks(&records);
     // It declares a window of 1 KiB, which its matches exceed.
     let beyond_window = [&valid[..5], &[0], &valid[6..]].concat();
     let two_frames = [&compressed(Zstd, &[])[..], &beyond_window].concat();
