@@ -227,8 +227,10 @@ impl Notes {
         let mut follows = former_id.is_none() && all.any(|(_, it)| batch.follows(it.run.last()));
         // These are newer than the topic's own note, by which the batch could pass for a retry.
         for id in [topic_id].into_iter().chain(former_id) {
-            follows |=
-                self.table.remove(&unknown(id)).is_some_and(|it| batch.follows(it.run.last()));
+            let Some(Note { run, .. }) = self.table.remove(&unknown(id)) else { continue };
+            follows |= batch.follows(run.last());
+            // The client has sent those batches, so the next one must still wait for an earlier failure.
+            self.table.get_mut(&key).into_iter().for_each(|it| it.run.cover(&run));
         }
         follows
     }

@@ -1,6 +1,8 @@
 //! The latest batches that a connection has had of one producer and partition, in the order of their
 //! sequences. A client that retries in order sends exactly these again.
 
+use core::mem;
+
 use crate::codec::BatchHeader;
 use crate::producer::rules::attempt::BatchSequence;
 
@@ -23,7 +25,7 @@ impl BatchSpan {
 /// client that retries in order has no more in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
-    /// The last batch. Its count includes the later batches that were in flight when it arrived.
+    /// The last batch. Its count includes the later batches that it [covers](Self::cover).
     last: BatchSpan,
     /// The distances between the batches, the latest first. They are no sequences, since a busy client's
     /// run outlasts the wrap.
@@ -63,13 +65,19 @@ impl Run {
     ///
     /// Java's client retries its oldest batch, and goes on behind those in flight. So if the batch belongs
     /// to the run or directly before it, the run's sequences do not count as left out.
-    pub(super) fn go_back(&mut self, mut batch: BatchSpan) {
-        let distance = self.last.base.distance_from(batch.base);
-        if batch.base.is_at_or_before(self.last.base)
-            && distance <= self.length().saturating_add(batch.count)
-        {
-            batch.count = distance.saturating_add(self.last.count);
+    pub(super) fn go_back(&mut self, batch: BatchSpan) {
+        let former = mem::replace(self, Self::new(batch));
+        let distance = former.last.base.distance_from(batch.base);
+        if distance <= former.length().saturating_add(batch.count) {
+            self.cover(&former);
         }
-        *self = Self::new(batch);
+    }
+
+    /// Lets the sequences up to the end of a later run of this epoch not count as left out.
+    pub(super) fn cover(&mut self, later: &Self) {
+        if self.last.base.is_at_or_before(later.last.base) {
+            let distance = later.last.base.distance_from(self.last.base);
+            self.last.count = distance.saturating_add(later.last.count);
+        }
     }
 }
