@@ -470,7 +470,8 @@ impl World {
             assert!(*offset < disk.high_watermark, "{offset} is not committed");
         }
         let beyond = self.connections + CLIENTS - FIRST_TRANSACTIONAL;
-        assert!(queue.stats().queued_bytes < QUEUE_BYTES + beyond * BATCH_BYTES);
+        // Transactional batches stop no other producer, so each kind can reach the limit.
+        assert!(queue.stats().queued_bytes < 2 * QUEUE_BYTES + beyond * BATCH_BYTES);
         let oracle = self.oracle();
         let Ok(producers) = queue.producers() else { return };
         let rows: BTreeMap<_, _> = producers.collect();
