@@ -1,4 +1,4 @@
-"""Transactions on a host of `ProducerQueue`, whose coordinator is not wired by the `broker` layer."""
+"""Transactions on the listing of the guide to `ProducerQueue`, with a coordinator and without the `broker` layer."""
 
 from collections import Counter
 from collections.abc import Callable, Collection
@@ -37,7 +37,7 @@ class Trial:
 
     def __init__(self, host: Host, launcher: Launcher, kind: Kind) -> None:
         self.host, self.client, self.topic = host, launcher(kind), kind.name
-        # The numbers of the records whose commit has succeeded.
+        # The numbers of the records whose commit has succeeded, unless they are deleted.
         self.committed: list[int] = []
         self._consumed: list[Record] = []
         self._sent = self._faults = 0
@@ -67,6 +67,9 @@ class Trial:
         self.host.do("create", self.topic, PARTITIONS)
         self.read_from_start()
         self.client.do("open", self.topic)
+        # `delete` cuts the second of these.
+        for end in ("commit", "abort", "commit"):
+            self._end(end, self._begin())
         for end in ("commit", "abort"):
             for fault in AT_START:
                 self._end(end, self._with_fault(fault, self._begin))
@@ -80,6 +83,19 @@ class Trial:
         self._begin()
         self.client.do("open", self.topic)
         self._end("commit", self._begin())
+
+    def delete(self) -> None:
+        """Deletes the first transaction and half of the second, which is aborted. All must have been read."""
+        for partition in range(PARTITIONS):
+            offsets = [it.offset for it in self._consumed if it.partition == partition]
+            # Only the aborted records and two markers lie between these.
+            before, after = offsets[RECORDS // PARTITIONS - 1], offsets[RECORDS // PARTITIONS]
+            self.host.do("delete", self.topic, partition, (before + after) // 2)
+        wait(f"{self.topic} has deleted records", lambda: self.counts()["deletions"] == PARTITIONS)
+        del self.committed[:RECORDS]
+        # The checkpoint of the deletion lacks these, so a load must find them in the log.
+        for end in ("abort", "commit"):
+            self._end(end, self._begin())
 
     def _with_fault(self, fault: str, step: Callable[[], Batch]) -> Batch:
         self.host.do("fail", self.topic, fault)
@@ -121,10 +137,17 @@ def through_faults(report: Report, host: Host, launcher: Launcher, kind: Kind, l
     report.check(f"{name}: {what}", all(reached.values()), counts)
     found = trial.difference()
     report.check(f"{name}: has read the {len(trial.committed)} committed records meanwhile", not found, found)
+    if found:
+        # The deletion takes its offsets from those records.
+        return
+    trial.delete()
+    trial.read_from_start()
+    found = trial.difference()
+    report.check(f"{name}: reads the {len(trial.committed)} that remain after a deletion", not found, found)
     host.do("restart")
     trial.read_from_start()
     found = trial.difference()
-    report.check(f"{name}: reads them again after a restart", not found, found)
+    report.check(f"{name}: reads them again after a restart from a checkpoint", not found, found)
     trial.client.quit()
 
 
@@ -167,10 +190,12 @@ def offsets(report: Report, host: Host, launcher: Launcher, kind: Kind) -> None:
 
 def run_scenarios(run_scenario: Callable[..., None], installed: Collection[Kind]) -> None:
     """Java, franz-go and confluent-kafka commit and abort on `tests/clients/host`, at each level of
-    `transaction.version`. It has a `ProducerQueue` for each partition, and a `TransactionCoordinator` on another
-    thread. The write of a batch or a marker is refused, has an unknown outcome, or is followed by a new leader epoch or
-    a truncation. A verification is lost. The coordinator or the whole broker restarts, within its process. No client
-    reports an error, and its `read_committed` consumer gets each committed record once and in order, and no other.
+    `transaction.version`. It runs the listing of the guide to `ProducerQueue`, and a `TransactionCoordinator` on
+    another thread. The write of a batch or a marker is refused, has an unknown outcome, or is followed by a new leader
+    epoch or a truncation. A verification is lost. The coordinator or the whole broker restarts, within its process. No
+    client reports an error, and its `read_committed` consumer gets each committed record once and in order, and no
+    other. Then the host deletes up to the middle of an aborted transaction, and restarts from its checkpoint. After
+    each of these steps, a new consumer gets exactly the committed records that remain.
 
     In `offsets`, the batch of a `TxnOffsetCommit` of Java or confluent-kafka meets those faults. In `wide`, Java has
     transactions of 500 partitions and gets no error, although the coordinator takes 2 ms to commit an addition.
