@@ -27,6 +27,7 @@ SKIPS = (
     *("producer-recreated-topic", "producer-other-topic", "producer-emptied-log"),
     *("fetch-deleted-topic", "fetch-log-start", "fetch-session-recreated"),
     *("group-recreated-topic", "group-new-partition", "group-config"),
+    "transaction-deleted-records",
 )
 DOWN_SECONDS = 1
 RECORDS = 300

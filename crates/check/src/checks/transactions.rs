@@ -36,6 +36,10 @@ const ENDED_BY_RESTART: &str = "The restart has ended a transaction that was ope
     fails. Load open transactions, and keep them open. See docs/broker-layer.md, \
     \"Restarts\", step 2";
 
+/// A queue refuses a marker with a wrong version, and its transaction then stays open.
+const MARKERS: &str = "\"Transactions\": each partition gets a marker. With a `ProducerQueue`, see \
+    docs/modules/producer-queue.md, \"Your coordinators\": a marker has its transaction's version";
+
 pub(super) const CHECKS: &[Check] = &[
     Check {
         name: "transaction-coordinator",
@@ -61,7 +65,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "30 commits and aborts without a pause, and a commit of the id's next producer",
         expected: "success, and exactly the committed records with read_committed",
         harm: "Producers fail, or consumers miss committed records or get aborted ones",
-        repair: "\"Transactions\"",
+        repair: MARKERS,
         run: |context| in_each_version(context, series).blamed(),
     },
     Check {
@@ -70,7 +74,7 @@ pub(super) const CHECKS: &[Check] = &[
         sent: "an abort and a commit, each with records in three partitions of two topics",
         expected: "only the committed records in each partition",
         harm: "Consumers get a part of a transaction, or stall",
-        repair: "\"Transactions\": each partition gets a marker",
+        repair: MARKERS,
         run: |context| {
             in_each_version(context, |log, producer| {
                 let [second, third] = &mut Log::pair(context)?;
@@ -113,6 +117,17 @@ pub(super) const CHECKS: &[Check] = &[
         harm: "Consumers get records that are aborted or open, or miss committed ones",
         repair: "\"Requests\": `FetchExchange` and `Exchange::list_offsets`",
         run: |context| in_two_steps(context, None, interleave, require_isolation),
+    },
+    Check {
+        name: "transaction-deleted-records",
+        needs: &[ADD, END, Need::Api(ApiKey::DeleteRecords, 0)],
+        sent: "DeleteRecords for only the first record of an aborted transaction, and fetches",
+        expected: "only the committed records with read_committed",
+        harm: "After a deletion, consumers get aborted records. The transaction index must keep \
+               each entry until its marker is deleted",
+        repair: "step 2: `PartitionLog::advance_start_offset`. With a `ProducerQueue`, see \
+                 docs/modules/producer-queue.md, \"The transaction index\"",
+        run: |context| in_two_steps(context, None, abort_two, require_hidden_after_deletion),
     },
     Check {
         name: "transaction-wake-up",
@@ -451,6 +466,26 @@ fn require_hidden(log: &mut Log<'_>) -> Result {
     }
     let end = log.list_offset(Fetch::LATEST, ReadUncommitted)?;
     require(end > behind.offset, format!("the end {end} from ListOffsets with read_uncommitted"))
+}
+
+/// Returns an offset between the two records of an aborted transaction.
+fn abort_two(log: &mut Log<'_>, first: &mut Producer<'_>) -> Result<i64> {
+    let second = &mut Producer::new(log.context(), first.version, first.timeout)?;
+    first.write(log, "deleted")?;
+    let inside = log.end;
+    first.write(log, "aborted1")?;
+    // Without this one, a wrong broker would list no aborted transaction, which blames no step.
+    second.write(log, "aborted2")?;
+    first.end(Abort)?;
+    second.end(Abort)?;
+    commit(first, log, "committed")?;
+    // This also waits for the markers, since only they give the index its entries.
+    require_committed(log, "committed").map_err(Error::in_set_up).map(|()| inside)
+}
+
+fn require_hidden_after_deletion(log: &mut Log<'_>, _: &mut Producer<'_>, inside: i64) -> Result {
+    log.delete_below(inside)?;
+    require_committed(log, "committed")
 }
 
 fn require_fencing(log: &mut Log<'_>, former: &mut Producer<'_>, _: Instant) -> Result {

@@ -222,15 +222,19 @@ impl<'a> Log<'a> {
 
     /// Deletes all records, as retention would.
     pub(crate) fn delete_records(&mut self) -> Result {
+        self.delete_below(self.end)
+    }
+
+    pub(crate) fn delete_below(&mut self, offset: i64) -> Result {
         let partition = DeleteRecordsPartition::default()
             .with_partition_index(self.partition.index)
-            .with_offset(self.end);
+            .with_offset(offset);
         let topic = DeleteRecordsTopic::default()
             .with_name(topic_name(&self.partition.topic.name))
             .with_partitions(vec![partition]);
         let request =
             DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
-        self.start = self.end;
+        self.start = offset;
         self.client.retry(|connection| {
             let version = connection.any_version::<DeleteRecordsRequest>()?;
             let topics = connection.call(version, &request)?.topics.into_iter();

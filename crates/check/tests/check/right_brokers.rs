@@ -293,7 +293,7 @@ fn transactions_need_only_the_versions_of_old_clients() {
 fn a_check_is_skipped_with_the_reason_and_never_counts_as_passed() {
     let no_sessions = Hook::after(|_, _: &FetchRequest, response| response.session_id = 0);
     let no_groups = with_versions(|key, _, newest| match key {
-        ApiKey::JoinGroup => None,
+        ApiKey::JoinGroup | ApiKey::DeleteRecords => None,
         ApiKey::Fetch => Some(12),
         _ => Some(newest),
     });
@@ -305,6 +305,7 @@ fn a_check_is_skipped_with_the_reason_and_never_counts_as_passed() {
         ("producer-late-topic", "it needs --strict, since in Kafka a second batch overtakes"),
         ("producer-restart-ids", "it needs --restart"),
         ("producer-write-order", "it needs --fail-writes and --resume-writes"),
+        ("transaction-deleted-records", "the broker has no DeleteRecords"),
     ];
     for (name, reason) in reasons {
         let run = Run::of(&[&proxy.address, "--only", name]);

@@ -8,10 +8,10 @@ use crate::side_by_side;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_coordination::wire::kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, CreateTopicsRequest, EndTxnRequest, InitProducerIdRequest,
-    MetadataRequest, ProduceRequest,
+    AddPartitionsToTxnRequest, CreateTopicsRequest, EndTxnRequest, EndTxnResponse,
+    InitProducerIdRequest, MetadataRequest, ProduceRequest,
 };
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::Duration;
 use uuid::Uuid;
@@ -35,6 +35,7 @@ fn cases() -> Vec<(&'static str, Hook, &'static str, &'static str)> {
     let (timeout, fence) = ("transaction-timeout", "Raise the epoch with the abort");
     let ended = "The restart has ended a transaction that was open";
     let twice = "a log with [a0 a1 a0 a1] in place of [a0 a1], after an ordinary retry";
+    let version = "docs/modules/producer-queue.md, \"Your coordinators\"";
     vec![
         ("producer-contents", append_time, "Got the log append time 0 ", "respond with -1"),
         ("producer-disconnect", stores_each_retry(), "Its set-up has failed.", twice),
@@ -42,6 +43,7 @@ fn cases() -> Vec<(&'static str, Hook, &'static str, &'static str)> {
         (timeout, any_partition.and(any_batch()), "Got success for a further write", fence),
         (timeout, any_end(), "Got success for a commit", fence),
         (timeout, wrong_code, "Got UNKNOWN_SERVER_ERROR (-1) in the response to EndTxn", fence),
+        ("transaction-series", loses_markers(), "Sent 30 commits", version),
         ("transaction-restart-isolation", aborts_at_restart(), "Got PRODUCER_FENCED (90)", ended),
         ("transaction-restart-offsets", aborts_at_restart(), "Got PRODUCER_FENCED (90)", ended),
     ]
@@ -71,6 +73,18 @@ fn a_topic_that_metadata_creates_again_is_no_failed_deletion() {
     let run = run_with_commands(&Proxy::start([always_creates]), &["--only=producer-recreated"]);
     let line = "skip  producer-recreated-topic: the broker's Metadata creates a topic despite";
     assert!(run.output.starts_with(line), "{run:#?}");
+}
+
+/// The first producer's transactions get no markers, so its successor aborts what it has committed.
+fn loses_markers() -> Hook {
+    let first = OnceLock::new();
+    Hook::on(move |call, request: EndTxnRequest| {
+        let producer = (request.producer_id, request.producer_epoch);
+        if *first.get_or_init(|| producer) == producer {
+            return Some(EndTxnResponse::default());
+        }
+        call.forward(&request)
+    })
 }
 
 /// The first request after a restart finds each open transaction aborted, and its producer fenced.
