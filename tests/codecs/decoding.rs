@@ -40,9 +40,7 @@ fn a_match_beyond_the_zstd_window_passes_only_in_a_frame_that_java_reads_in_one_
     for (size, expected) in [(8_000, Ok(())), (8_200, Err(ErrorCode::InvalidRecord))] {
         let value = &barely_compressible()[..size];
         let records = [0, 1].map(|it| [&record_prefix(it, size), value, &[0]].concat()).concat();
-        let mut encoder = zstd::Encoder::new(Vec::new(), 0).unwrap();
-        records.chunks(500).try_for_each(|it| encoder.write_all(it).and(encoder.flush())).unwrap();
-        let frame = encoder.finish().unwrap();
+        let frame = zstd_in_small_blocks(&records);
         // The header states the content size, and a window of 1 KiB.
         let content = u16::try_from(records.len() - 256).unwrap().to_le_bytes();
         let frame = [&frame[..4], &[0x40, 0], &content, &frame[6..]].concat();

@@ -76,7 +76,7 @@ pub(super) fn delivered(bytes: &[u8], aborted: &[AbortedTransaction]) -> Vec<i64
                     listed.extract_if(.., |it| has_begun(it)).take(used).for_each(drop);
                 }
                 Content::Data { .. } if !listed.iter().any(has_begun) => {
-                    offsets.push(header.base_offset)
+                    offsets.push(header.base_offset);
                 }
                 _ => {}
             }

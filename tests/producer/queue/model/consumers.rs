@@ -56,12 +56,7 @@ impl World {
         match queue.finish_fetch(begun, read) {
             Ok((size, aborted)) => {
                 self.reached.insert("an overlapping fetch");
-                self.check_response(
-                    &self.oracle(),
-                    offsets,
-                    read,
-                    &(read[..size].to_vec(), aborted),
-                );
+                check_response(&self.oracle(), offsets, read, &(read[..size].to_vec(), aborted));
             }
             Err(ErrorCode::OffsetOutOfRange) => assert!(offset < self.broker.disk().start),
             Err(code) => {
@@ -71,28 +66,24 @@ impl World {
             }
         }
     }
+}
 
-    /// The response has the stable batches of `read`, of which consumers deliver exactly the committed ones.
-    pub(super) fn check_response(
-        &self,
-        oracle: &Oracle,
-        offsets: Range<i64>,
-        read: &[u8],
-        (bytes, listed): &Fetched,
-    ) {
-        let stable: Vec<_> =
-            split(read).take_while(|it| it.header().last_offset() < offsets.end).collect();
-        assert!(
-            stable.iter().flat_map(RecordBatch::bytes).eq(bytes),
-            "the response ends elsewhere"
-        );
-        let headers = || stable.iter().map(RecordBatch::header);
-        let committed = headers().filter(|it| !it.is_control && !oracle.is_aborted(it));
-        let committed: Vec<_> = committed.map(|it| it.base_offset).collect();
-        assert_eq!(delivered(bytes, listed), committed, "from {offsets:?} with {listed:?}");
-        let end = headers().next_back().map_or(offsets.start, |it| it.last_offset() + 1);
-        for it in listed {
-            assert!(it.first_offset < end && it.last_offset >= offsets.start, "{it:?} is needless");
-        }
+/// The response has the stable batches of `read`, of which consumers deliver exactly the committed ones.
+pub(super) fn check_response(
+    oracle: &Oracle,
+    offsets: Range<i64>,
+    read: &[u8],
+    (bytes, listed): &Fetched,
+) {
+    let stable: Vec<_> =
+        split(read).take_while(|it| it.header().last_offset() < offsets.end).collect();
+    assert!(stable.iter().flat_map(RecordBatch::bytes).eq(bytes), "the response ends elsewhere");
+    let headers = || stable.iter().map(RecordBatch::header);
+    let committed = headers().filter(|it| !it.is_control && !oracle.is_aborted(it));
+    let committed: Vec<_> = committed.map(|it| it.base_offset).collect();
+    assert_eq!(delivered(bytes, listed), committed, "from {offsets:?} with {listed:?}");
+    let end = headers().next_back().map_or(offsets.start, |it| it.last_offset() + 1);
+    for it in listed {
+        assert!(it.first_offset < end && it.last_offset >= offsets.start, "{it:?} is needless");
     }
 }

@@ -491,7 +491,7 @@ impl World {
         let offset = self.random.random_range(disk.start..=disk.end());
         let fetched = self.broker.consume(offset).unwrap();
         let read = disk.read_from(offset).flatten().copied().collect::<Vec<_>>();
-        self.check_response(&oracle, offset..oracle.last_stable_offset, &read, &fetched);
+        consumers::check_response(&oracle, offset..oracle.last_stable_offset, &read, &fetched);
     }
 }
 
