@@ -1,5 +1,6 @@
 //! What becomes of the log apart from its writes: deletions, compaction, lost checkpoints and crashes.
 
+use super::super::Disk;
 use super::{FIRST_TRANSACTIONAL, Job, World};
 use kafka_coordination::producer::BatchHeader;
 use rand::RngExt;
@@ -84,10 +85,14 @@ impl World {
 
     /// Damages the checkpoint, unless it is the only copy of a client, whose retry would be stored twice.
     pub(super) fn lose_checkpoint(&mut self) {
-        let start = self.broker.disk().start;
+        let Disk { start, high_watermark, ref batches, .. } = self.broker.partition.host.disk;
         let is_only_copy = |client| {
-            self.committed_batches(client)
-                .any(|it| it.base_offset < start && self.is_needed(client, it))
+            // A client that was fenced before its first batch has only a marker.
+            let committed =
+                batches.iter().map(|it| &it.0).filter(|it| it.base_offset < high_watermark);
+            let last = committed.rev().find(|it| it.producer_id.try_into() == Ok(client));
+            let needed = self.committed_batches(client).filter(|it| self.is_needed(client, it));
+            needed.chain(last).any(|it| it.base_offset < start)
         };
         if (0..self.clients.len()).any(is_only_copy) || !self.broker.partition.host.jobs.is_empty()
         {
