@@ -43,7 +43,8 @@ fn check_queue(bytes: &[u8], end: i64, states: Option<&ProducerStates>) {
     }
     let again = load_queue(&queue.checkpoint(0).unwrap().1, end).unwrap();
     assert!(again.producers().unwrap().eq(queue.producers().unwrap()));
-    assert_eq!(again.stats().aborted_transactions, 0, "all markers are deleted");
+    // A load that has read batches below the log's start has their entries too, which no fetch lists.
+    assert_eq!(again.stats().aborted_transactions, queue.stats().aborted_transactions);
 }
 
 fn check(bytes: &[u8]) {
