@@ -146,6 +146,10 @@ fn a_damaged_header_ends_a_response_and_fails_the_next() {
     broker.disk().batches[1].1[MAGIC_POSITION] = 9;
     assert_eq!(broker.consume(0), Ok((broker.disk().batches[0].1.clone(), vec![])));
     assert_eq!(broker.consume(1), Err(ErrorCode::CorruptMessage));
+    // Above the last stable offset, the bytes may be those of a torn write.
+    let (fetch, torn) =
+        (broker.queue().begin_fetch(6).unwrap(), broker.disk().batches[1].1.clone());
+    assert_eq!(broker.queue().finish_fetch(fetch, &torn), Ok((0, vec![])));
 }
 
 /// A load does not read the batches that its checkpoint covers, and no checksum covers a base offset.
@@ -162,6 +166,26 @@ fn no_damage_of_a_marker_passes_for_compaction() {
             broker.disk().batches[marker].1[bit / 8] ^= 1 << (bit % 8);
         }
     }
+}
+
+/// The consumer finds that damage by the checksum.
+#[test]
+fn a_fetch_from_a_marker_that_looks_like_data_lists_nothing() {
+    const LOW_BYTE_OF_ATTRIBUTES: usize = 22;
+    let mut broker = abort_and_commit(Disk::default());
+    broker.disk().batches[2].1[LOW_BYTE_OF_ATTRIBUTES] ^= 0x20;
+    assert_eq!(broker.listed(2), []);
+}
+
+#[test]
+fn a_checkpoint_and_its_load_take_no_more_memory_than_its_size() {
+    let mut broker = Broker::new();
+    (0..129).for_each(|epoch| broker.transact(7, epoch, Abort));
+    let file = broker.queue().checkpoint(0).unwrap().1;
+    assert_eq!(file.capacity(), file.len());
+    let mut replay = new_replay();
+    let used = allocation_counter::measure(|| assert!(replay.restore(&file).is_ok())).bytes_max;
+    assert!(used < file.len() as u64 + 2_000, "{used} bytes for {}", file.len());
 }
 
 #[test]
